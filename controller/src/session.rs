@@ -253,7 +253,6 @@ impl Sessions {
 
 type Outbound = Pin<Box<dyn Stream<Item = Result<pb::ControllerMessage, Status>> + Send>>;
 
-#[tonic::async_trait]
 impl Agents for Sessions {
     type SessionStream = Outbound;
     type PushConduitStream = Pin<Box<dyn Stream<Item = Result<pb::ConduitInput, Status>> + Send>>;

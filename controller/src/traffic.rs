@@ -246,7 +246,6 @@ impl Proxies {
     }
 }
 
-#[tonic::async_trait]
 impl ProxiesService for Proxies {
     type SessionStream = Tables;
 

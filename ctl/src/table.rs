@@ -136,7 +136,7 @@ impl Table {
 
     /// Adds a row: one cell for each column.
     pub(crate) fn row<const N: usize>(&mut self, cells: [Cell; N]) {
-        debug_assert_eq!(N, self.columns.len(), "a cell for each column");
+        assert_eq!(N, self.columns.len(), "a cell for each column");
         self.rows.push(cells.into());
     }
 

@@ -45,7 +45,7 @@ impl<M> Deref for Wire<M> {
 
 impl<M: Portable> Serialize for Wire<M> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0.encode_to_vec())
+        serializer.serialize_bytes(&self.0.written())
     }
 }
 

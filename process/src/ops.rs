@@ -18,9 +18,10 @@ use axum::routing::get;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::net::{BoxedIo, Listen};
+use crate::net::{BoxedIo, Listen, TcpListen};
 use crate::shutdown::Shutdown;
 
 /// Whether the process should be sent work, and why not. Clones are the same.
@@ -59,22 +60,32 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// Serves `metrics` and the state of `readiness` on `listen` until `shutdown`.
 pub async fn serve(
-    listen: impl Listen,
+    listen: TcpListen,
     metrics: impl Into<Metrics>,
     readiness: Readiness,
     shutdown: &Shutdown,
 ) -> io::Result<()> {
-    let token = shutdown.token().clone();
+    serving(listen, router(metrics.into(), readiness), shutdown.token().clone()).await
+}
+
+/// In a box, so that HTTP is compiled here, and not in every crate that serves.
+fn serving(
+    listen: TcpListen,
+    router: Router,
+    token: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
     let stopping = token.clone();
-    let server = axum::serve(Accept(listen), router(metrics.into(), readiness))
-        .with_graceful_shutdown(async move { stopping.cancelled().await });
-    tokio::select! {
-        biased;
-        // Not cancel-safe, and need not be: dropping it closes what the grace left open.
-        served = server.into_future() => served,
-        // Cancel-safe: waiting again would start from a cancelled token.
-        () = async { token.cancelled().await; tokio::time::sleep(GRACE).await } => Ok(()),
-    }
+    let server =
+        axum::serve(Accept(listen), router).with_graceful_shutdown(async move { stopping.cancelled().await });
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            // Not cancel-safe, and need not be: dropping it closes what the grace left open.
+            served = server.into_future() => served,
+            // Cancel-safe: waiting again would start from a cancelled token.
+            () = async { token.cancelled().await; tokio::time::sleep(GRACE).await } => Ok(()),
+        }
+    })
 }
 
 fn router(served: Metrics, readiness: Readiness) -> Router {
@@ -180,11 +191,11 @@ impl From<Registry> for Metrics {
 }
 
 /// Our listener as axum wants it: one that never fails.
-struct Accept<L>(L);
+struct Accept(TcpListen);
 
 // === impl Accept ===
 
-impl<L: Listen> axum::serve::Listener for Accept<L> {
+impl axum::serve::Listener for Accept {
     type Io = BoxedIo;
     type Addr = SocketAddr;
 

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
@@ -112,15 +113,25 @@ impl Shutdown {
     pub fn spawn<F, E>(&self, name: &'static str, on_error: OnError, future: F)
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<TaskError>,
+        E: Into<TaskError> + 'static,
     {
+        self.supervise(name, on_error, Box::pin(future.map_err(Into::into)));
+    }
+
+    /// Knows no type of a task, so that what tokio runs one with is compiled once.
+    fn supervise(
+        &self,
+        name: &'static str,
+        on_error: OnError,
+        future: BoxFuture<'static, Result<(), TaskError>>,
+    ) {
         let registered = self.tasks.register(name);
         let scope = self.clone();
         #[expect(clippy::disallowed_methods, reason = "this is the one place that spawns")]
         tokio::spawn(async move {
             match AssertUnwindSafe(future).catch_unwind().await {
                 Ok(Ok(())) => debug!(name, "background task ended"),
-                Ok(Err(error)) => scope.on_failure(name, on_error, error.into()),
+                Ok(Err(error)) => scope.on_failure(name, on_error, error),
                 Err(panic) => scope.on_panic(name, on_error, &panic_text(&*panic)),
             }
             drop(registered);

@@ -18,12 +18,14 @@ impl ServiceGenerator for Services {
     }
 }
 
+/// Not by `async_trait`: it gives each method bounds of its own, under which the compiler proves anew that all of the state
+/// may go to another thread.
 fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     let name = &service.name;
     writeln!(code, "pub mod {}_server {{", snake(name))?;
     writeln!(code, "    use crate::rpc::server::*;")?;
     writeln!(code, "    pub type {name}Server<T> = Server<T, Service>;")?;
-    writeln!(code, "    #[async_trait]\n    pub trait {name}: Send + Sync + 'static {{")?;
+    writeln!(code, "    pub trait {name}: Send + Sync + 'static {{")?;
     for method in &service.methods {
         let (request, answer) = (input(method), output(method));
         if method.server_streaming {
@@ -39,7 +41,7 @@ fn server(code: &mut String, service: &Service) -> std::fmt::Result {
         method.comments.append_with_indent(2, code);
         writeln!(
             code,
-            "async fn {}(&self, request: Request<{request}>) -> Result<Response<{answer}>, Status>;",
+            "fn {}(&self, request: Request<{request}>) -> impl Future<Output = Result<Response<{answer}>, Status>> + Send;",
             method.name
         )?;
     }
@@ -49,13 +51,14 @@ fn server(code: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(code, "        fn method(path: &str) -> Option<fn(Arc<T>, Call) -> Answering> {{")?;
     writeln!(code, "            Some(match path {{")?;
     for method in &service.methods {
-        writeln!(
-            code,
-            "{:?} => |served, call| call.{}(|request| async move {{ served.{}(request).await }}),",
-            path(service, method),
-            kind(method),
-            method.name
-        )?;
+        let name = &method.name;
+        let call = match kind(method) {
+            "unary" => format!(
+                "unary(served, |served, request| Ok(written(Box::pin(served.{name}(open(request)?)))))"
+            ),
+            kind => format!("{kind}(|request| async move {{ served.{name}(request).await }})"),
+        };
+        writeln!(code, "{:?} => |served, call| call.{call},", path(service, method))?;
     }
     writeln!(code, "                _ => return None,\n            }})\n        }}\n    }}\n}}")
 }
@@ -78,10 +81,10 @@ fn client(code: &mut String, service: &Service) -> std::fmt::Result {
         method.comments.append_with_indent(2, code);
         writeln!(
             code,
-            "pub async fn {}(&mut self, request: impl {request}) -> Result<Response<{answer}>, Status> {{",
+            "pub fn {}(&mut self, request: impl {request}) -> impl Future<Output = Result<Response<{answer}>, Status>> {{",
             method.name
         )?;
-        writeln!(code, "self.{}(request.{into}(), {:?}).await }}", kind(method), path(service, method))?;
+        writeln!(code, "self.{}(request.{into}(), {:?}) }}", kind(method), path(service, method))?;
     }
     writeln!(code, "    }}\n}}")
 }

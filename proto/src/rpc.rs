@@ -8,7 +8,7 @@ pub mod server;
 
 use std::marker::PhantomData;
 
-use prost::bytes::{Buf as _, Bytes};
+use prost::bytes::{Buf as _, BufMut as _, Bytes};
 use prost::encoding::{DecodeContext, WireType, decode_key};
 use prost::{DecodeError, Message};
 use tonic::Status;
@@ -19,8 +19,8 @@ pub trait Portable: Message + Default + 'static {
     /// Reads all of `bytes`.
     fn read(bytes: &[u8]) -> Result<Self, DecodeError>;
 
-    /// Writes it for a call.
-    fn write(&self, buffer: &mut EncodeBuf<'_>);
+    /// All of its bytes.
+    fn written(&self) -> Vec<u8>;
 }
 
 macro_rules! portable {
@@ -34,8 +34,8 @@ macro_rules! portable {
                 Ok(message)
             }
 
-            fn write(&self, buffer: &mut EncodeBuf<'_>) {
-                self.encode_raw(buffer);
+            fn written(&self) -> Vec<u8> {
+                self.encode_to_vec()
             }
         }
     };
@@ -57,17 +57,9 @@ fn merge(mut rest: &[u8], field: &mut Field<'_>) -> Result<(), DecodeError> {
     Ok(())
 }
 
-/// Messages of any type: what comes in is yet to be read, what goes out writes itself.
+/// Messages of any type: what comes in is yet to be read, what goes out is written.
 #[derive(Clone, Copy, Debug)]
 struct Whole;
-
-/// A message that is written when it goes out.
-struct Outgoing(Box<dyn Write + Send + Sync>);
-
-/// What [`Portable`] does, for a message of any type.
-trait Write {
-    fn write(&self, buffer: &mut EncodeBuf<'_>);
-}
 
 /// Messages of one type out, and of another in.
 #[derive(Debug)]
@@ -83,24 +75,10 @@ fn unreadable(error: DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-// === impl Outgoing ===
-
-impl Outgoing {
-    fn new(message: impl Portable) -> Self {
-        Self(Box::new(message))
-    }
-}
-
-impl<M: Portable> Write for M {
-    fn write(&self, buffer: &mut EncodeBuf<'_>) {
-        Portable::write(self, buffer);
-    }
-}
-
 // === impl Whole ===
 
 impl Codec for Whole {
-    type Encode = Outgoing;
+    type Encode = Vec<u8>;
     type Decode = Bytes;
     type Encoder = Self;
     type Decoder = Self;
@@ -115,11 +93,11 @@ impl Codec for Whole {
 }
 
 impl Encoder for Whole {
-    type Item = Outgoing;
+    type Item = Vec<u8>;
     type Error = Status;
 
-    fn encode(&mut self, message: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message.0.write(buffer);
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
         Ok(())
     }
 }
@@ -161,8 +139,7 @@ impl<O: Portable, I> Encoder for Typed<O, I> {
     type Error = Status;
 
     fn encode(&mut self, message: O, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message.write(buffer);
-        Ok(())
+        Whole.encode(message.written(), buffer)
     }
 }
 

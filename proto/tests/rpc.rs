@@ -10,7 +10,6 @@ use tonic::{Code, Request, Response, Status, Streaming};
 /// Refuses lines for no load balancer, and answers each report with a table.
 struct Echo;
 
-#[tonic::async_trait]
 impl Proxies for Echo {
     type SessionStream = BoxStream<'static, Result<Table, Status>>;
 

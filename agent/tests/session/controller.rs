@@ -147,7 +147,6 @@ impl Peer {
     }
 }
 
-#[tonic::async_trait]
 impl Agents for Service {
     type SessionStream = Pin<Box<dyn Stream<Item = Result<wire::ControllerMessage, Status>> + Send>>;
 

@@ -3,11 +3,10 @@
 use berth_model::validate::account_setting as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::account_settings_server::AccountSettings;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl AccountSettings for Handlers {
     async fn put_account_setting(
         &self,

@@ -5,14 +5,13 @@ use berth_model::error::{ApiError, Exception};
 use berth_model::validate::acm::{self as validate, Brought};
 use berth_proto::acm::v1 as pb;
 use berth_proto::acm::v1::certificates_server::Certificates;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::IntoStatus as _;
 
 pub(crate) mod read;
 
-#[async_trait]
 impl Certificates for Handlers {
     async fn import_certificate(
         &self,

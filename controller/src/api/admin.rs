@@ -7,7 +7,7 @@ use berth_proto::admin::v1::admin_server::Admin;
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use tonic::{Request, Response, Status, Streaming, async_trait};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::RemoveError;
 use super::call::{Answer, Handlers};
@@ -28,7 +28,6 @@ const BACKUP_PART_BYTES: usize = 256 << 10;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;
 
-#[async_trait]
 impl Admin for Handlers {
     type WatchEventsStream = Stream<pb::Event>;
     type ReadLogsStream = Stream<LogChunk>;

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use berth_model::validate::autoscaling::{self as validate, policy, schedule};
 use berth_proto::autoscaling::v1 as pb;
 use berth_proto::autoscaling::v1::scalable_targets_server::ScalableTargets;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl ScalableTargets for Handlers {
     async fn register_scalable_target(
         &self,

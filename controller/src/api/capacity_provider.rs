@@ -3,7 +3,7 @@
 use berth_model::validate::capacity_provider as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::capacity_providers_server::CapacityProviders;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -12,7 +12,6 @@ use super::render::{Tags, capacity_provider as render};
 
 const GONE: Error = Error::Vanished("the capacity provider");
 
-#[async_trait]
 impl CapacityProviders for Handlers {
     async fn create_capacity_provider(
         &self,

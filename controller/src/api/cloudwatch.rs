@@ -10,7 +10,7 @@ use berth_proto::cloudwatch::v1 as pb;
 use berth_proto::cloudwatch::v1::alarms_server::Alarms;
 use berth_proto::cloudwatch::v1::metrics_server::Metrics;
 use berth_proto::peer::v1 as peer;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use super::call::{Answer, Handlers, InCluster};
 use super::error::{Error, IntoStatus as _, throttled};
@@ -34,7 +34,6 @@ impl Handlers {
     }
 }
 
-#[async_trait]
 impl Metrics for Handlers {
     async fn put_metric_data(
         &self,
@@ -96,7 +95,6 @@ fn point(region: &str, datum: Datum) -> peer::MetricPoint {
     }
 }
 
-#[async_trait]
 impl Alarms for Handlers {
     async fn put_metric_alarm(
         &self,

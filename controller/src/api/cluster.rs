@@ -3,13 +3,12 @@
 use berth_model::validate::{cluster as validate, name};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::clusters_server::Clusters;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
 use super::render::cluster::{self as render, Include};
 
-#[async_trait]
 impl Clusters for Handlers {
     async fn create_cluster(
         &self,

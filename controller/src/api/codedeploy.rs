@@ -4,11 +4,10 @@ use berth_model::validate::codedeploy::{self as validate, deployment};
 use berth_proto::codedeploy::v1 as pb;
 use pb::deployment_groups_server::DeploymentGroups;
 use pb::deployments_server::Deployments;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl DeploymentGroups for Handlers {
     async fn create_application(
         &self,
@@ -131,7 +130,6 @@ impl DeploymentGroups for Handlers {
     }
 }
 
-#[async_trait]
 impl Deployments for Handlers {
     async fn create_deployment(
         &self,

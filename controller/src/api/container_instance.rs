@@ -3,7 +3,7 @@
 use berth_model::validate::{container_instance as validate, name};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::container_instances_server::ContainerInstances;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -11,7 +11,6 @@ use super::render::container_instance::{self as render, Include};
 
 const GONE: Error = Error::Vanished("the container instance");
 
-#[async_trait]
 impl ContainerInstances for Handlers {
     async fn register_container_instance(
         &self,

@@ -3,11 +3,10 @@
 use berth_model::validate::daemon as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::daemons_server::Daemons;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl Daemons for Handlers {
     async fn register_daemon_task_definition(
         &self,

@@ -4,14 +4,13 @@ use berth_model::discovery::Kind;
 use berth_model::validate::discovery::{self as validate, NamespaceUpdate, NewNamespace};
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::namespaces_server::Namespaces;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
 mod instance;
 mod name;
 
-#[async_trait]
 impl Namespaces for Handlers {
     async fn create_http_namespace(
         &self,

@@ -2,7 +2,7 @@
 
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::networks_server::Networks;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
@@ -13,7 +13,6 @@ mod tag;
 
 use select::{Asked, select};
 
-#[async_trait]
 impl Networks for Handlers {
     async fn describe_availability_zones(
         &self,

@@ -6,7 +6,7 @@ use berth_model::state::State;
 use berth_model::validate::elb as validate;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -21,7 +21,6 @@ const GONE: Error = Error::Vanished("what was made");
 /// The zone in which clients make alias records for load balancers. There is one, which nobody serves.
 const HOSTED_ZONE: &str = "ZBERTH00000000";
 
-#[async_trait]
 impl LoadBalancers for Handlers {
     async fn create_load_balancer(
         &self,

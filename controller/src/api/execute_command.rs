@@ -9,7 +9,7 @@ use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::commands_server::Commands;
 use berth_proto::ssm::v1 as ssm;
 use berth_proto::ssm::v1::sessions_server::Sessions;
-use tonic::{Request, Response, async_trait};
+use tonic::{Request, Response};
 
 use super::auth::Principal;
 use super::auth::grant::{Granted, GrantedCommand, GrantedPort};
@@ -29,7 +29,6 @@ const SESSION_PREFIX: &str = "ecs-execute-command-";
 /// Letters and digits of a session id after that.
 const SESSION_SUFFIX: usize = 25;
 
-#[async_trait]
 impl Commands for Handlers {
     async fn execute_command(
         &self,
@@ -73,7 +72,6 @@ impl Commands for Handlers {
     }
 }
 
-#[async_trait]
 impl Sessions for Handlers {
     async fn start_session(
         &self,

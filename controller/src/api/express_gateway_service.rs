@@ -3,11 +3,10 @@
 use berth_model::validate::express_gateway_service as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::express_gateway_services_server::ExpressGatewayServices;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl ExpressGatewayServices for Handlers {
     async fn create_express_gateway_service(
         &self,

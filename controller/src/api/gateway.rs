@@ -3,14 +3,13 @@
 use berth_model::validate::gateway as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::gateways_server::Gateways;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
 
 const GONE: Error = Error::Vanished("the gateway");
 
-#[async_trait]
 impl Gateways for Handlers {
     async fn create_gateway(
         &self,

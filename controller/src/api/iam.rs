@@ -8,7 +8,7 @@ use berth_model::validate::iam as validate;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::identity_providers_server::IdentityProviders;
 use berth_proto::iam::v1::roles_server::Roles;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -27,7 +27,6 @@ macro_rules! changes {
     }};
 }
 
-#[async_trait]
 impl Roles for Handlers {
     async fn create_role(&self, request: Request<pb::CreateRoleRequest>) -> Answer<pb::CreateRoleResponse> {
         let answer = self.change(request, validate::create_role, |name, view| {
@@ -177,7 +176,6 @@ impl Roles for Handlers {
     }
 }
 
-#[async_trait]
 impl IdentityProviders for Handlers {
     async fn create_open_id_connect_provider(
         &self,

@@ -7,7 +7,7 @@ use berth_model::state::State;
 use berth_model::validate::log as validate;
 use berth_proto::logs::v1 as pb;
 use berth_proto::logs::v1::logs_server::Logs;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use super::call::{Answer, Handlers};
 use super::error::{Error, IntoStatus};
@@ -16,7 +16,6 @@ use crate::region::Chosen;
 mod event;
 mod tail;
 
-#[async_trait]
 impl Logs for Handlers {
     type StartLiveTailStream = tail::Tail;
 

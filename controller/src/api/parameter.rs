@@ -8,11 +8,10 @@ use berth_model::state::State;
 use berth_model::validate::parameter as validate;
 use berth_proto::ssm::v1 as pb;
 use berth_proto::ssm::v1::parameters_server::Parameters;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers, Shared};
 
-#[async_trait]
 impl Parameters for Handlers {
     async fn put_parameter(
         &self,

@@ -7,7 +7,7 @@ use berth_proto::ecr::v1 as pb;
 use berth_proto::ecr::v1::registries_server::Registries;
 use berth_proto::secretsmanager::v1::GetSecretValueRequest;
 use serde::Deserialize;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
@@ -29,7 +29,6 @@ struct Credentials {
     password: String,
 }
 
-#[async_trait]
 impl Registries for Handlers {
     async fn get_authorization_token(
         &self,

@@ -7,7 +7,7 @@ use berth_model::time::Timestamp;
 use berth_model::validate::scheduler as validate;
 use berth_proto::scheduler::v1 as pb;
 use berth_proto::scheduler::v1::scheduler_server::Scheduler;
-use tonic::{Request, Response, async_trait};
+use tonic::{Request, Response};
 
 use super::call::{Answer, Handlers, InCluster as _, note_cluster};
 use super::error::Error;
@@ -15,7 +15,6 @@ use super::render::container_instance::{self as instance, Include};
 use super::render::scheduler as render;
 use crate::region::Chosen;
 
-#[async_trait]
 impl Scheduler for Handlers {
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::ExplainResponse> {
         self.decide(

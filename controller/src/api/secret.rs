@@ -10,7 +10,7 @@ use berth_model::validate::secret::{self as validate, Sealed};
 use berth_proto::secretsmanager::v1 as pb;
 use berth_proto::secretsmanager::v1::secrets_server::Secrets;
 use http::Extensions;
-use tonic::{Request, Status, async_trait};
+use tonic::{Request, Status};
 
 use super::call::{Answer, Handlers, Shared};
 use super::error::{Error, IntoStatus};
@@ -18,7 +18,6 @@ use crate::region::Chosen;
 
 const GONE: Error = Error::Vanished("the secret");
 
-#[async_trait]
 impl Secrets for Handlers {
     async fn create_secret(
         &self,

@@ -3,7 +3,7 @@
 use berth_model::validate::service as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::services_server::Services;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -11,7 +11,6 @@ use super::render::{Tags, service as render};
 
 const GONE: Error = Error::Vanished("the service");
 
-#[async_trait]
 impl Services for Handlers {
     async fn create_service(
         &self,

@@ -6,12 +6,11 @@ use berth_model::state::State;
 use berth_model::validate::service_deployment as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::render::service_deployment as render;
 
-#[async_trait]
 impl ServiceDeployments for Handlers {
     async fn list_service_deployments(
         &self,

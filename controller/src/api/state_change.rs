@@ -3,13 +3,12 @@
 use berth_model::validate::state_change::{self as validate, ACKNOWLEDGMENT};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::state_changes_server::StateChanges;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::Unavailable;
 use super::call::{Answer, Handlers};
 use super::error::Error;
 
-#[async_trait]
 impl StateChanges for Handlers {
     /// Where agents hold their sessions: at any controller, preferably one that is known to answer.
     async fn discover_poll_endpoint(

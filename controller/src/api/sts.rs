@@ -8,7 +8,7 @@ use berth_model::state::State;
 use berth_model::time::Timestamp;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
-use tonic::{Request, Response, async_trait};
+use tonic::{Request, Response};
 
 use super::auth::session::Temporary;
 use super::auth::{Assumed, Principal};
@@ -26,7 +26,6 @@ const DEFAULT_ROLE_SECONDS: i32 = 3_600;
 /// Characters of a session's name. Source: STS API, `AssumeRole.RoleSessionName`.
 const SESSION_NAME: std::ops::RangeInclusive<usize> = 2..=64;
 
-#[async_trait]
 impl SecurityTokens for Handlers {
     async fn get_caller_identity(
         &self,

@@ -3,11 +3,10 @@
 use berth_model::validate::tagging as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tags_server::Tags;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl Tags for Handlers {
     async fn tag_resource(
         &self,

@@ -6,13 +6,12 @@ use berth_model::validate::task::Start;
 use berth_model::validate::{Decided, name, task as validate};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::tasks_server::Tasks;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Done, Handlers};
 use super::error::Error;
 use super::render::{Tags, task as render};
 
-#[async_trait]
 impl Tasks for Handlers {
     async fn run_task(&self, request: Request<pb::RunTaskRequest>) -> Answer<pb::RunTaskResponse> {
         self.decide(

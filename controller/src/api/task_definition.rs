@@ -3,13 +3,12 @@
 use berth_model::validate::{name, task_definition as validate};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_definitions_server::TaskDefinitions;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
 use super::render::{tags, task_definition as render};
 
-#[async_trait]
 impl TaskDefinitions for Handlers {
     async fn register_task_definition(
         &self,

@@ -15,7 +15,7 @@ use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::task_endpoints_server::TaskEndpoints;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use super::auth::TaskRole;
 use super::call::{Answer, Handlers};
@@ -37,7 +37,6 @@ struct Caller {
     proven: Proven,
 }
 
-#[async_trait]
 impl TaskEndpoints for Handlers {
     async fn get_task_credentials(
         &self,

@@ -5,11 +5,10 @@ use berth_model::time::Timestamp;
 use berth_model::validate::task_protection::{self as validate, Protected};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 
-#[async_trait]
 impl TaskProtections for Handlers {
     async fn get_task_protection(
         &self,

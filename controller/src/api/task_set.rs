@@ -5,7 +5,7 @@ use berth_model::state::State;
 use berth_model::validate::task_set as validate;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::task_sets_server::TaskSets;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::call::{Answer, Handlers};
 use super::error::Error;
@@ -13,7 +13,6 @@ use super::render::{Tags, service as render};
 
 const GONE: Error = Error::Vanished("the task set");
 
-#[async_trait]
 impl TaskSets for Handlers {
     async fn create_task_set(
         &self,

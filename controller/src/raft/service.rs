@@ -100,7 +100,6 @@ impl PeerService {
     }
 }
 
-#[tonic::async_trait]
 impl Peers for PeerService {
     async fn append_entries(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let message = payload(&self.open(request)?)?;

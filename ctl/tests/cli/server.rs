@@ -114,15 +114,8 @@ impl Server {
 /// Operations that no test needs.
 macro_rules! unused {
     ($($method:ident($request:ty) -> $response:ty;)*) => { $(
-        fn $method<'life0, 'async_trait>(
-            &'life0 self,
-            _request: Request<$request>,
-        ) -> Pin<Box<dyn Future<Output = Result<Response<$response>, Status>> + Send + 'async_trait>>
-        where
-            'life0: 'async_trait,
-            Self: 'async_trait,
-        {
-            Box::pin(async { Err(Status::unimplemented("not in the script")) })
+        async fn $method(&self, _request: Request<$request>) -> Result<Response<$response>, Status> {
+            Err(Status::unimplemented("not in the script"))
         }
     )* };
 }
@@ -130,7 +123,6 @@ macro_rules! unused {
 // Uses the macro above.
 pub(crate) mod scheduler;
 
-#[tonic::async_trait]
 impl Clusters for Server {
     async fn create_cluster(
         &self,
@@ -181,7 +173,6 @@ impl Clusters for Server {
     }
 }
 
-#[tonic::async_trait]
 impl Services for Server {
     async fn describe_services(
         &self,
@@ -218,7 +209,6 @@ impl Services for Server {
     }
 }
 
-#[tonic::async_trait]
 impl Tasks for Server {
     async fn run_task(&self, request: Request<RunTaskRequest>) -> Result<Response<RunTaskResponse>, Status> {
         let request = request.into_inner();
@@ -263,7 +253,6 @@ impl Tasks for Server {
     }
 }
 
-#[tonic::async_trait]
 impl TaskDefinitions for Server {
     async fn register_task_definition(
         &self,
@@ -313,7 +302,6 @@ impl TaskDefinitions for Server {
     }
 }
 
-#[tonic::async_trait]
 impl Admin for Server {
     type WatchEventsStream = Stream<Event>;
     type ReadLogsStream = Stream<LogChunk>;

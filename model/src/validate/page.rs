@@ -96,14 +96,20 @@ impl Bounds {
         order: Order,
         key: impl Fn(&T) -> String,
     ) -> Page<T> {
+        let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+        let Page { items: places, next_token } = self.places(&mut items.iter().flatten().map(key), order);
+        Page { items: places.into_iter().filter_map(|place| items[place].take()).collect(), next_token }
+    }
+
+    /// Where the entries of the page are among these keys. Sorting is much code, and this way there is one for all lists.
+    fn places(self, keys: &mut dyn Iterator<Item = String>, order: Order) -> Page<usize> {
         let compare = |a: &str, b: &str| match order {
             Order::Ascending => a.cmp(b),
             Order::Descending => b.cmp(a),
         };
         let is_left =
             |key: &str| self.after.as_deref().is_none_or(|after| compare(key, after) == Ordering::Greater);
-        let mut left: Vec<(String, T)> =
-            items.into_iter().map(|item| (key(&item), item)).filter(|(key, _)| is_left(key)).collect();
+        let mut left: Vec<(String, usize)> = keys.zip(0..).filter(|(key, _)| is_left(key)).collect();
         let more = left.len() > self.limit;
         if more {
             // Only the page itself has to be sorted, however long the rest is.
@@ -112,7 +118,7 @@ impl Bounds {
         }
         left.sort_unstable_by(|(a, _), (b, _)| compare(a, b));
         let next_token = left.last().filter(|_| more).map(|(key, _)| token_of(key));
-        Page { items: left.into_iter().map(|(_, item)| item).collect(), next_token }
+        Page { items: left.into_iter().map(|(_, place)| place).collect(), next_token }
     }
 }
 

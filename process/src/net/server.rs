@@ -123,14 +123,7 @@ pub async fn serve_as(
             accepted = accept(&mut listen, &slots) => accepted,
         };
         match accepted {
-            Ok((io, peer, slot)) => {
-                let server = Arc::clone(&server);
-                shutdown.spawn("connection", OnError::Log, async move {
-                    server.connection(io, peer).await;
-                    drop(slot);
-                    Ok::<(), Error>(())
-                });
-            }
+            Ok((io, peer, slot)) => Arc::clone(&server).take(io, peer, slot),
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -151,6 +144,15 @@ async fn accept(
 // === impl Server ===
 
 impl Server {
+    /// Neither generic nor async, so that HTTP is compiled here, and not in every crate that serves.
+    fn take(self: Arc<Self>, io: BoxedIo, peer: SocketAddr, slot: OwnedSemaphorePermit) {
+        self.shutdown.clone().spawn("connection", OnError::Log, async move {
+            self.connection(io, peer).await;
+            drop(slot);
+            Ok::<(), Error>(())
+        });
+    }
+
     /// What goes wrong on a connection is the peer's affair, and is told at debug.
     async fn connection(&self, io: BoxedIo, peer: SocketAddr) {
         match self.handshake(io).await {

@@ -12,7 +12,7 @@ use tonic::service::Interceptor;
 #[doc(hidden)]
 pub use tonic::{IntoRequest, IntoStreamingRequest, Request, Response, Status, Streaming};
 
-use super::{Outgoing, Portable, Typed, Whole, read};
+use super::{Portable, Typed, Whole, read};
 
 /// Asks a service `S` over `T`.
 #[derive(Clone, Debug)]
@@ -70,22 +70,27 @@ impl<T, S, F: Interceptor> Client<InterceptedService<T, F>, S> {
 
 impl<T: Transport, S> Client<T, S> {
     /// One request, one answer.
-    pub(crate) async fn unary<Q, A>(
+    pub(crate) fn unary<Q: Portable, A: Portable>(
         &mut self,
         request: Request<Q>,
         path: &'static str,
-    ) -> Result<Response<A>, Status>
-    where
-        Q: Portable,
-        A: Portable,
-    {
-        let (metadata, message, extensions) = self.ask(request.map(Outgoing::new), path).await?.into_parts();
-        Ok(Response::from_parts(metadata, read(&message)?, extensions))
+    ) -> impl Future<Output = Result<Response<A>, Status>> {
+        self.answer(request.map(|message| message.written()), path)
+    }
+
+    async fn answer<A: Portable>(
+        &mut self,
+        request: Request<Vec<u8>>,
+        path: &'static str,
+    ) -> Result<Response<A>, Status> {
+        let answer = self.ask(request, path).await?;
+        let message = read(answer.get_ref())?;
+        Ok(answer.map(|_| message))
     }
 
     async fn ask(
         &mut self,
-        request: Request<Outgoing>,
+        request: Request<Vec<u8>>,
         path: &'static str,
     ) -> Result<Response<Bytes>, Status> {
         self.ready().await?;

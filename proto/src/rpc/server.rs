@@ -5,16 +5,16 @@ use std::marker::PhantomData;
 
 use tonic::body::Body;
 use tonic::codec::Codec;
-use tonic::codegen::{BoxFuture, Bytes, Context, Future, InterceptedService, Poll, Service, http};
-use tonic::server::{Grpc, NamedService, UnaryService};
+use tonic::codegen::{BoxFuture, Bytes, Context, Future, InterceptedService, Pin, Poll, Service, http};
+use tonic::server::{Grpc, NamedService};
 use tonic::service::Interceptor;
 
 #[doc(hidden)]
-pub use tonic::codegen::{Arc, async_trait, tokio_stream::Stream};
+pub use tonic::codegen::{Arc, tokio_stream::Stream};
 #[doc(hidden)]
 pub use tonic::{Request, Response, Status, Streaming};
 
-use super::{Outgoing, Portable, Typed, Whole, read};
+use super::{Portable, Typed, Whole, read};
 
 /// Serves what `T` answers to the methods of the service `S`.
 #[derive(Debug)]
@@ -53,10 +53,14 @@ pub struct Call {
 /// The answer to a call, as it is made.
 pub type Answering = BoxFuture<http::Response<Body>, Infallible>;
 
-/// A method of any messages, which is called once.
-struct Whatever(Option<Box<Method>>);
+/// What a method with one answer gives.
+type Reply<'a, A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send + 'a>>;
 
-type Method = dyn FnOnce(Request<Bytes>) -> BoxFuture<Response<Outgoing>, Status> + Send;
+/// Such a method of `T`, whatever its messages are.
+type Unary<T> = fn(&T, Request<Bytes>) -> Result<Reply<'_, Vec<u8>>, Status>;
+
+/// An answer that is written when it is there.
+struct Written<'a, A>(Reply<'a, A>);
 
 /// A method that is called once.
 struct Once<F>(Option<F>);
@@ -65,9 +69,14 @@ struct Once<F>(Option<F>);
 const ONE: &str = "a call has one request";
 
 /// Reads the message of a request.
-fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
-    let (metadata, extensions, message) = request.into_parts();
-    Ok(Request::from_parts(metadata, extensions, read(&message)?))
+pub(crate) fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    let message = read(request.get_ref())?;
+    Ok(request.map(|_| message))
+}
+
+/// Writes the message of an answer.
+pub(crate) fn written<A: Portable>(reply: Reply<'_, A>) -> Reply<'_, Vec<u8>> {
+    Box::pin(Written(reply))
 }
 
 // === impl Server ===
@@ -129,21 +138,10 @@ impl<T, S: Methods<T>> Service<http::Request<Body>> for Server<T, S> {
 
 impl Call {
     /// One request, one answer.
-    pub fn unary<Q, A, R, F>(self, method: F) -> Answering
-    where
-        Q: Portable,
-        A: Portable,
-        R: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-        F: FnOnce(Request<Q>) -> R + Send + 'static,
-    {
-        self.answer(Whatever(Some(Box::new(|request| {
-            Box::pin(async { Ok(method(open(request)?).await?.map(Outgoing::new)) })
-        }))))
-    }
-
-    fn answer(self, method: Whatever) -> Answering {
+    pub(crate) fn unary<T: Send + Sync + 'static>(self, served: Arc<T>, method: Unary<T>) -> Answering {
         let mut grpc = self.grpc(Whole);
-        Box::pin(async move { Ok(grpc.unary(method, self.request).await) })
+        let method = move |request| async move { method(&served, request)?.await };
+        Box::pin(async move { Ok(grpc.unary(Once(Some(method)), self.request).await) })
     }
 
     /// One request, a stream of answers.
@@ -210,14 +208,13 @@ where
     }
 }
 
-// === impl Whatever ===
+// === impl Written ===
 
-impl UnaryService<Bytes> for Whatever {
-    type Response = Outgoing;
-    type Future = BoxFuture<Response<Outgoing>, Status>;
+impl<A: Portable> Future for Written<'_, A> {
+    type Output = Result<Response<Vec<u8>>, Status>;
 
-    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let method = self.0.take().expect(ONE);
-        method(request)
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = std::task::ready!(self.0.as_mut().poll(context));
+        Poll::Ready(answer.map(|answer| answer.map(|message| message.written())))
     }
 }

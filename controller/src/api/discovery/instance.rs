@@ -3,11 +3,10 @@
 use berth_model::validate::discovery::instance as validate;
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::instances_server::Instances;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use crate::api::call::{Answer, Handlers};
 
-#[async_trait]
 impl Instances for Handlers {
     async fn register_instance(
         &self,

@@ -3,11 +3,10 @@
 use berth_model::validate::discovery::name as validate;
 use berth_proto::discovery::v1 as pb;
 use berth_proto::discovery::v1::services_server::Services;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use crate::api::call::{Answer, Handlers};
 
-#[async_trait]
 impl Services for Handlers {
     async fn create_service(
         &self,

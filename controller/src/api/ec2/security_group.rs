@@ -3,7 +3,7 @@
 use berth_model::validate::security_group::permission::{self as validate, Direction};
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::security_groups_server::SecurityGroups;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::render;
 use super::select::{Asked, select};
@@ -12,7 +12,6 @@ use crate::api::error::Error;
 
 const GONE: Error = Error::Vanished("the security group");
 
-#[async_trait]
 impl SecurityGroups for Handlers {
     async fn create_security_group(
         &self,

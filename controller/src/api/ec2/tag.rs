@@ -3,7 +3,7 @@
 use berth_model::validate::security_group::permission as validate;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::tags_server::Tags;
-use tonic::{Request, Response, async_trait};
+use tonic::{Request, Response};
 
 use super::render;
 use super::select::{Asked, select};
@@ -11,7 +11,6 @@ use crate::api::call::{Answer, Handlers};
 use crate::api::error::Error;
 use crate::region::Chosen;
 
-#[async_trait]
 impl Tags for Handlers {
     async fn create_tags(&self, request: Request<pb::CreateTagsRequest>) -> Answer<pb::CreateTagsResponse> {
         self.check(&request, &request.get_ref().resources).await?;

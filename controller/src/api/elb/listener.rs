@@ -6,13 +6,12 @@ use berth_model::validate::elb::action;
 use berth_model::validate::elb::listener::{self as validate, Subject};
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::listeners_server::Listeners;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::GONE;
 use crate::api::call::{Answer, Handlers};
 use crate::api::error::Error;
 
-#[async_trait]
 impl Listeners for Handlers {
     async fn create_listener(
         &self,

@@ -4,12 +4,11 @@ use berth_model::state::State;
 use berth_model::validate::elb::rule as validate;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::rules_server::Rules;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use crate::api::call::{Answer, Handlers};
 use crate::api::error::Error;
 
-#[async_trait]
 impl Rules for Handlers {
     async fn create_rule(&self, request: Request<pb::CreateRuleRequest>) -> Answer<pb::CreateRuleResponse> {
         let answer = self.change(request, validate::create, |arn, view| {

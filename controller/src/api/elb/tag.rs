@@ -3,7 +3,7 @@
 use berth_model::validate::elb::tag as validate;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::tags_server::Tags;
-use tonic::{Request, Response, async_trait};
+use tonic::{Request, Response};
 
 use crate::api::call::{Answer, Handlers};
 use crate::api::error::Error;
@@ -12,7 +12,6 @@ use crate::region::Chosen;
 /// What becomes of the tags of one resource: what it gets, and the keys that it loses.
 type Change = (Vec<pb::Tag>, Vec<String>);
 
-#[async_trait]
 impl Tags for Handlers {
     async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> Answer<pb::AddTagsResponse> {
         let (metadata, extensions, message) = request.into_parts();

@@ -5,13 +5,12 @@ use berth_model::state::State;
 use berth_model::validate::elb::{group as validate, target};
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::target_groups_server::TargetGroups;
-use tonic::{Request, async_trait};
+use tonic::Request;
 
 use super::GONE;
 use crate::api::call::{Answer, Handlers};
 use crate::api::error::Error;
 
-#[async_trait]
 impl TargetGroups for Handlers {
     async fn create_target_group(
         &self,

@@ -1,7 +1,5 @@
 //! What the scripted server says of placement, drains, moves and deployments.
 
-use std::pin::Pin;
-
 use berth_proto::ecs::v1::service_deployments_server::ServiceDeployments;
 use berth_proto::ecs::v1::*;
 use berth_proto::scheduler::v1::scheduler_server::Scheduler;
@@ -24,7 +22,6 @@ pub(crate) struct Answers {
     pub(crate) deployments: Vec<ServiceDeployment>,
 }
 
-#[tonic::async_trait]
 impl Scheduler for Server {
     async fn explain(&self, request: Request<ExplainRequest>) -> Result<Response<ExplainResponse>, Status> {
         let script = self.called(format!("Explain {:?}", request.into_inner().subject)).await?;
@@ -68,7 +65,6 @@ impl Scheduler for Server {
     }
 }
 
-#[tonic::async_trait]
 impl ServiceDeployments for Server {
     async fn list_service_deployments(
         &self,

@@ -98,6 +98,6 @@ impl Maker {
 fn transcode(descriptor: &MessageDescriptor, message: &impl prost::Message) -> DynamicMessage {
     let made =
         DynamicMessage::decode(descriptor.clone(), &*message.encode_to_vec()).expect("the same message");
-    debug_assert_eq!(made.descriptor(), *descriptor);
+    assert_eq!(made.descriptor(), *descriptor);
     made
 }
