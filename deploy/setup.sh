@@ -109,7 +109,8 @@ start_engine() {
         say "starting dockerd, its log is $DOCKER_LOG"
         prepare_cgroups
         # A session of its own and no terminal: it outlives this script and make.
-        root setsid --fork sh -c "exec dockerd --log-level warn >>$DOCKER_LOG 2>&1 </dev/null"
+        # It starts its own program anew for every container, which takes half as long again when garbage is collected.
+        root setsid --fork sh -c "GOGC=400 exec dockerd --log-level warn >>$DOCKER_LOG 2>&1 </dev/null"
     fi
 }
 

@@ -28,6 +28,7 @@ step() {
 }
 
 # One compilation gives lints, programs and tests.
+WORKSPACE=(--locked --workspace --config tests/compile.toml)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/rustc.sh
 if [ ! -x "$(rustc --print sysroot)/bin/clippy-driver" ]; then
     echo "There is no clippy: rustup component add clippy" >&2
@@ -42,7 +43,7 @@ tests() {
     # A machine that nobody looks at gives up on what hangs; at a terminal, ^C has to reach the tests.
     local deadline=()
     [ -z "${CI:-}" ] || deadline=(timeout --kill-after=30 3600)
-    "${deadline[@]}" cargo test --locked --workspace --tests --no-fail-fast "$@" 2>&1 | tee "$OUTPUT"
+    "${deadline[@]}" cargo test "${WORKSPACE[@]}" --tests --no-fail-fast "$@" 2>&1 | tee "$OUTPUT"
     return "${PIPESTATUS[0]}"
 }
 
@@ -53,7 +54,7 @@ again() {
     [ "$(grep -cE '^ +Running .*\)$' "$OUTPUT")" = "$(grep -c '^test result:' "$OUTPUT")" ] || return 1
     mapfile -t failed < <(sed -nE 's/^test (.*) \.\.\. FAILED.*/\1/p' "$OUTPUT")
     [ ${#failed[@]} -gt 0 ] && [ ${#failed[@]} -le 5 ] || return 1
-    RUST_TEST_THREADS=1 cargo test --locked --workspace --test api --test e2e --test docker --no-fail-fast -- --exact "${failed[@]}" 2>&1 | tee "$AGAIN"
+    RUST_TEST_THREADS=1 cargo test "${WORKSPACE[@]}" --test api --test e2e --test docker --no-fail-fast -- --exact "${failed[@]}" 2>&1 | tee "$AGAIN"
     [ "${PIPESTATUS[0]}" = 0 ] || return 1
     # Only those that have processes and containers of their own are found there.
     passed=$(grep -cE '^test .* \.\.\. ok' "$AGAIN")
@@ -78,7 +79,7 @@ slowest() { sed -nE 's/^test (.*) \.\.\. .*<([0-9.]+)s>$/\2 \1/p' "$OUTPUT" | so
 
 [ $# != 0 ] || step formatting cargo fmt --all --check
 tests/dependencies.sh restore
-if step 'lints and building' cargo build --locked --workspace --all-targets; then
+if step 'lints and building' cargo build "${WORKSPACE[@]}" --all-targets; then
     tests/dependencies.sh keep
     step tests tests_or_again "$@"
 fi

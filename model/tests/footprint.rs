@@ -29,9 +29,9 @@ fn resident_bytes() -> usize {
 /// Applies a command as it comes from the log: nothing in it is shared with anything.
 fn apply(state: &mut State, command: Command) {
     let envelope = Envelope { command, issued_at: fixture::START, traceparent: None };
-    let bytes = rmp_serde::to_vec_named(&envelope).expect("it encodes");
+    let bytes = envelope.encode();
     drop(envelope);
-    let envelope = rmp_serde::from_slice(&bytes).expect("it was encoded here");
+    let envelope = Envelope::decode(&bytes).expect("it was encoded here");
     let revision = state.revision() + 1;
     let applied = state.apply(revision, &envelope);
     assert!(applied.reply.is_ok(), "{:?}", applied.reply);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
-use berth_tests::harness::wait::until;
+use berth_tests::harness::wait::{just_until, until};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -98,7 +98,9 @@ async fn service() -> Duration {
     let began = Instant::now();
     let count = i32::try_from(CONTAINERS).expect("a few");
     fleet.create_service(&ServiceSpec::new("web", count)).await.expect("create a service");
-    until("all run", Duration::from_secs(300), async || fleet.running("web", CONTAINERS).await.map(drop))
-        .await;
+    just_until("all run", Duration::from_secs(300), async || {
+        fleet.running("web", CONTAINERS).await.map(drop)
+    })
+    .await;
     began.elapsed()
 }

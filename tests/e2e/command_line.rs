@@ -1,11 +1,11 @@
 //! The command line against a real cluster.
 
-use std::net::TcpListener;
+use std::net::SocketAddr;
 
-use berth_tests::harness::client::{here, read};
-use berth_tests::harness::fleet::Fleet;
-use berth_tests::harness::require_docker;
+use berth_tests::harness::client::read;
+use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_docker, require_hosts};
 
 use super::{SOON, deploy};
 
@@ -59,13 +59,14 @@ async fn ps_lists_what_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compose_file_comes_up_with_one_command_and_changes_with_the_same() {
-    if !require_docker() {
+    if !require_hosts() {
         return;
     }
     // One cluster at a time has the names of a host.
-    let fleet = Fleet::builder().controllers(1).agents(1).alone().start().await;
-    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
+    let port = 8088;
+    let shop = SocketAddr::new(fleet.address(Member::Agent(0)).parse().expect("an address"), port);
     let file = fleet.scratch("compose.yaml");
     let write = |revision: &str, more: &str| {
         let text = format!(
@@ -85,9 +86,9 @@ services:
     write("one", "  old: {image: 'berth-app:1'}");
     fleet.berth(&["apply", "-f", path]).await.unwrap();
     until("the others are reached by name", SOON, async || {
-        let own = read(here(port), "/", &mut None)?;
+        let own = read(shop, "/", &mut None)?;
         anyhow::ensure!(own.contains("revision=one\n"), "{own}");
-        read(here(port), "/ask?at=PEER", &mut None).map(drop)
+        read(shop, "/ask?at=PEER", &mut None).map(drop)
     })
     .await;
     let again = fleet.berth(&["apply", "-f", path]).await.unwrap();
@@ -98,7 +99,7 @@ services:
     assert_eq!(changed, ["~ task definition shop-web", "~ service shop-web", "- service shop-old"]);
     fleet.berth(&["apply", "-f", path, "--prune"]).await.unwrap();
     until("it is another one", SOON, async || {
-        let own = read(here(port), "/", &mut None)?;
+        let own = read(shop, "/", &mut None)?;
         anyhow::ensure!(own.contains("revision=two\n"), "{own}");
         Ok(())
     })

@@ -1,6 +1,4 @@
 //! Berth as people install it: its package, on a Debian that has nothing else of it, by the words of the manual.
-//!
-//! It takes minutes. By its name it begins long before a test that waits to be alone, behind which all others would wait.
 
 use berth_tests::harness::package::{Machine, build, require_debian};
 use berth_tests::harness::slot::{Slot, turn};

@@ -77,7 +77,7 @@ async fn every_line_reaches_a_collector_that_was_away_from_an_agent_that_was_kil
     register(&fleet, "web", &[("LOG_LINES", "50000"), ("IGNORE_TERM", "1")]).await;
     let task = fleet.start_task_on("web", 0).await.expect("started");
     until("the collector is full", SOON, async || {
-        ensure!(!fleet.files_with(AWAY).is_empty(), "it has {} lines", collector.lines("web").len());
+        ensure!(fleet.log(Member::Agent(0)).contains(AWAY), "it has {} lines", collector.lines("web").len());
         Ok(())
     })
     .await;

@@ -136,48 +136,74 @@ async fn is_whole(fleet: &Fleet, controller: usize) -> anyhow::Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storm_stops_no_container_and_what_is_missing_is_told() {
-    if !require_docker() {
-        return;
-    }
-    let fleet = Fleet::builder().controllers(1).agents(1).alone().limit(LATER * 4).start().await;
-    register(&fleet, "storm", &[("LOG_LINES", "1000000000")]).await;
-    let task = fleet.start_task_on("storm", 0).await.expect("started");
-    let id = id_of(&task).to_owned();
-    until("lines are missing, and the log says so", LATER * 2, async || {
-        let memory = fleet.memory_kib(Member::Agent(0)).unwrap_or_default();
-        assert!(memory < AGENT_KIB, "the agent takes {memory} KiB");
-        ensure!(fleet.containers(0)?.len() == 1, "it does not run");
-        let log = fleet.berth(&["logs", &id, "--tail", "40000"]).await?;
-        ensure!(log.contains("log events are missing here"), "nothing is missing yet");
+    loses_lines(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_container_in_non_blocking_mode_goes_on_and_what_is_missing_is_told() {
+    loses_lines(&[("mode", "non-blocking"), ("max-buffer-size", "1m")]).await;
+}
+
+/// Starts a task that writes without end, and takes the controller away: however quick the machine is, nobody keeps up.
+async fn storm_unheard(fleet: &mut Fleet, family: &str) -> String {
+    let id = id_of(&fleet.start_task_on(family, 0).await.expect("started")).to_owned();
+    until("it writes", SOON, async || {
+        ensure!(fleet.berth(&["logs", &id, "--tail", "1"]).await?.contains("line"), "nothing yet");
         Ok(())
     })
     .await;
-    fleet.berth(&["task", "stop", &id]).await.expect("it stops");
+    fleet.kill(Member::Controller(0));
+    id
+}
+
+/// Such a task goes on, its agent holds no more of it than it may, and its log says that lines are missing.
+async fn loses_lines(options: &[(&str, &str)]) {
+    if !require_docker() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    // Buffers are counted in bytes, and work in lines.
+    let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
+    let options = [&OPTIONS[..], options].concat();
+    fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
+    let id = storm_unheard(&mut fleet, "storm").await;
+    until("the agent lets lines go", LATER, async || {
+        let memory = fleet.memory_kib(Member::Agent(0)).unwrap_or_default();
+        assert!(memory < AGENT_KIB, "the agent takes {memory} KiB");
+        let running = fleet.containers(0)?;
+        assert!(running.iter().any(|one| one.task_id() == id && !one.paused), "it is held up: {running:?}");
+        ensure!(
+            fleet.metric(Member::Agent(0), "berth_agent_log_events_dropped_total").await? > 0.0,
+            "none yet"
+        );
+        Ok(())
+    })
+    .await;
+    fleet.start(Member::Controller(0)).await;
+    until("it is stopped", SOON, async || fleet.berth(&["task", "stop", &id]).await.map(drop)).await;
+    until("the log says so", LATER, async || {
+        ensure!(fleet.berth(&["logs", &id]).await?.contains("log events are missing here"), "not yet");
+        Ok(())
+    })
+    .await;
+    fleet.allow_disturbance();
     fleet.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_in_blocking_mode_waits_for_its_log_while_others_go_on_and_lose_some() {
+async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
     if !require_docker() {
         return;
     }
-    let builder = Fleet::builder().controllers(1).agents(1).alone().limit(LATER * 4);
+    let builder = Fleet::builder().controllers(1).agents(1);
     // Enough for what a busy machine lets it write between its resumption and its end, when nothing pauses it any more.
     let mut fleet = builder.agent_flag("--log-spool-mib=128").start().await;
     fleet.allow("paused until its log was sent");
     let driver = ecs::LogDriver::Awslogs;
     let lines = [("LOG_LINES", "1000000000")];
-    for mode in ["blocking", "non-blocking"] {
-        let options = [&OPTIONS[..], &[("mode", mode), ("max-buffer-size", "1m")]].concat();
-        fleet.register_logged(mode, &lines, driver, &options).await.expect("register");
-    }
-    let waits = id_of(&fleet.start_task_on("blocking", 0).await.expect("started")).to_owned();
-    until("it writes", SOON, async || {
-        ensure!(fleet.berth(&["logs", &waits, "--tail", "1"]).await?.contains("line"), "nothing yet");
-        Ok(())
-    })
-    .await;
-    fleet.kill(Member::Controller(0));
+    let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
+    fleet.register_logged("blocking", &lines, driver, &options).await.expect("register");
+    let waits = storm_unheard(&mut fleet, "blocking").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     // Nobody is there to resume it, and nobody does.
     fleet.kill(Member::Agent(0));
@@ -194,14 +220,6 @@ async fn a_container_in_blocking_mode_waits_for_its_log_while_others_go_on_and_l
     assert!(!log.contains("missing here"), "something is lost");
     ensure_lines(&log, log.lines().filter(|line| line.starts_with("line ")).count())
         .expect("nothing is lost and nothing is there twice");
-    let loses = id_of(&fleet.start_task_on("non-blocking", 0).await.expect("started")).to_owned();
-    until("what the other one lost is told", LATER, async || {
-        ensure_paused(&fleet, 0).expect("it is never paused");
-        let log = fleet.berth(&["logs", &loses, "--tail", "100000"]).await?;
-        ensure!(log.contains("log events are missing here"), "nothing is missing yet");
-        Ok(())
-    })
-    .await;
     fleet.allow_disturbance();
     fleet.finish().await;
 }
@@ -238,10 +256,8 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
 const STAYS: Duration = Duration::from_secs(3);
 
 fn ensure_paused(fleet: &Fleet, expected: usize) -> anyhow::Result<()> {
-    let engine = fleet.engine(0);
-    let instance = format!("label=berth.container-instance={}", fleet.instance(0));
-    let paused = engine.docker(&["ps", "-q", "--filter", "status=paused", "--filter", &instance])?;
-    ensure!(paused.lines().count() == expected, "{} are paused", paused.lines().count());
+    let paused = fleet.containers(0)?.iter().filter(|container| container.paused).count();
+    ensure!(paused == expected, "{paused} are paused");
     Ok(())
 }
 

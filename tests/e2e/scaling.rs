@@ -110,7 +110,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     }
     let (url, written) = taker();
     let flag = format!("--remote-write={url}");
-    let mut fleet = Fleet::builder().agents(1).beside_one().controller_flag(&flag).start().await;
+    let mut fleet = Fleet::builder().agents(1).controller_flag(&flag).start().await;
     let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
     // An eighth of a core.
     fleet.register_sized("shop", 128).await.expect("register");

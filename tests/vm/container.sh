@@ -6,7 +6,7 @@
 # It is 10.0.0.1 in a network without anybody else, and sees this repository at /mnt. It ends with its first process.
 set -euo pipefail
 REPOSITORY=$(cd "$(dirname "$0")/../.." && pwd)
-TARGET=${CARGO_TARGET_DIR:-$REPOSITORY/target}
+TARGET=${BERTH_CACHE:-${CARGO_TARGET_DIR:-$REPOSITORY/target}}
 CGROUPS=/sys/fs/cgroup
 
 # What somebody gets with the package, and what every installed Debian has.

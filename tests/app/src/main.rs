@@ -79,8 +79,9 @@ fn print_from(path: &str) {
 /// Everything the settings ask for, from the first line printed to the end of a process that ends by itself.
 fn live(server: &Server) {
     let settings = server.settings();
+    let padding = ".".repeat(settings.log_padding);
     for line in (1..=settings.log_lines).take_while(|_| !server.is_draining()) {
-        say(&format!("line {line}"));
+        say(&format!("line {line}{padding}"));
     }
     if let Some(path) = settings.listen_at.clone() {
         thread::spawn(move || print_from(&path));

@@ -8,6 +8,7 @@
 //! | `DRAIN_MS` | how long it goes on answering after SIGTERM |
 //! | `IGNORE_TERM` | not empty: SIGTERM is ignored |
 //! | `LOG_LINES` | lines to print at start: `line 1`, `line 2`, … |
+//! | `LOG_PADDING` | dots at the end of each of them |
 //! | `EXIT_CODE` | alone: print, then exit with this code; with `CRASH_AFTER_MS`: the code to crash with |
 //! | `CRASH_AFTER_MS` | serve this long, then exit, with 1 unless `EXIT_CODE` says otherwise |
 //! | `LISTEN_AT` | a Unix socket: what arrives at it is printed |
@@ -25,6 +26,7 @@ pub(crate) struct Settings {
     pub(crate) drain: Duration,
     pub(crate) ignore_term: bool,
     pub(crate) log_lines: u64,
+    pub(crate) log_padding: usize,
     pub(crate) exit_code: Option<i32>,
     pub(crate) crash_after: Option<Duration>,
     pub(crate) listen_at: Option<String>,
@@ -44,6 +46,7 @@ impl Settings {
             drain: millis("DRAIN_MS")?.unwrap_or_default(),
             ignore_term: variable("IGNORE_TERM").is_some_and(|value| !value.is_empty()),
             log_lines: number("LOG_LINES")?.unwrap_or(0),
+            log_padding: parsed(&variable, "LOG_PADDING")?.unwrap_or(0),
             exit_code: parsed(&variable, "EXIT_CODE")?,
             crash_after: millis("CRASH_AFTER_MS")?,
             listen_at: variable("LISTEN_AT").filter(|path| !path.is_empty()),

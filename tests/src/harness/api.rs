@@ -42,7 +42,7 @@ const DESCRIBE_MAX: usize = 100;
 pub struct Bounded(Signer);
 
 /// See the module. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Api {
     /// Clusters.
     pub clusters: ClustersClient<Signed>,

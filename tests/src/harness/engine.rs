@@ -23,6 +23,8 @@ pub struct Container {
     pub labels: BTreeMap<String, String>,
     /// Whether it runs now.
     pub running: bool,
+    /// Whether it is held where it is; it counts as running.
+    pub paused: bool,
     /// When it last started, as the engine spells it.
     pub started_at: String,
 }
@@ -97,18 +99,37 @@ impl Engine {
         serde_json::from_str(body).context("parse what the engine tells")
     }
 
+    /// Whether it answers.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub fn answers(&self) -> Result<()> {
+        self.ask("/images/json").map(drop)
+    }
+
+    /// Whether it answers, and has this image.
+    #[must_use]
+    pub fn has_image(&self, name: &str) -> bool {
+        self.ask(&format!("/images/{name}/json")).is_ok()
+    }
+
+    /// The ids of the containers with a label.
+    fn labelled(&self, label: &str) -> Result<Vec<String>> {
+        // Labels here have nothing that would be written otherwise in a query.
+        let listed =
+            self.ask(&format!("/containers/json?all=1&filters=%7B%22label%22:%5B%22{label}%22%5D%7D"))?;
+        Ok(listed.as_array().into_iter().flatten().map(|listed| text(&listed["Id"])).collect())
+    }
+
     /// The containers with a label (`name=value`), running or not, in the order of their ids.
     ///
     /// # Errors
     /// When the engine does not answer.
     pub fn containers(&self, label: &str) -> Result<Vec<Container>> {
-        // Labels here have nothing that would be written otherwise in a query.
-        let listed =
-            self.ask(&format!("/containers/json?all=1&filters=%7B%22label%22:%5B%22{label}%22%5D%7D"))?;
         let mut containers = Vec::new();
-        for listed in listed.as_array().into_iter().flatten() {
+        for id in self.labelled(label)? {
             // One that is gone since the listing does not count.
-            if let Ok(told) = self.ask(&format!("/containers/{}/json", text(&listed["Id"]))) {
+            if let Ok(told) = self.ask(&format!("/containers/{id}/json")) {
                 containers.push(container(&told));
             }
         }
@@ -134,12 +155,9 @@ impl Engine {
 
     /// Removes every container with the label; what cannot be removed stays.
     pub fn remove_labelled(&self, label: &str) {
-        let Ok(ids) = self.docker(&["ps", "--all", "--quiet", "--filter", &format!("label={label}")]) else {
-            return;
-        };
-        let ids: Vec<&str> = ids.split_whitespace().collect();
+        let ids = self.labelled(label).unwrap_or_default();
         if !ids.is_empty() {
-            let _ = self.docker(&[&["rm", "--force", "--volumes"], ids.as_slice()].concat());
+            let _ = output(self.command(&["rm", "--force", "--volumes"]).args(ids));
         }
     }
 }
@@ -150,6 +168,7 @@ fn container(told: &Value) -> Container {
         id: text(&told["Id"]),
         labels: labels.into_iter().flatten().map(|(name, label)| (name.clone(), text(label))).collect(),
         running: told["State"]["Running"].as_bool().unwrap_or(false),
+        paused: told["State"]["Paused"].as_bool().unwrap_or(false),
         started_at: text(&told["State"]["StartedAt"]),
     }
 }

@@ -15,6 +15,7 @@ mod shifted;
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -69,6 +70,8 @@ struct Seat {
     address: String,
     /// Cut off from everybody else by the test.
     cut_off: bool,
+    /// The connection to it (a controller), until the test does something to it.
+    api: OnceLock<Api>,
 }
 
 /// See the module. Everything ends when it is dropped; a test that got to its end calls [`Fleet::finish`].
@@ -111,7 +114,8 @@ impl Fleet {
     #[must_use]
     pub fn api(&self) -> Api {
         let up = self.controllers.iter().find(|seat| seat.is_reachable());
-        Api::at(&up.expect("a test keeps one controller").address, &self.identity)
+        let up = up.expect("a test keeps one controller");
+        up.api.get_or_init(|| Api::at(&up.address, &self.identity)).clone()
     }
 
     /// Where the first controller serves the API as AWS does (`host:port`).
@@ -164,7 +168,7 @@ impl Fleet {
         self.dir.join("identity/ca.pem")
     }
 
-    /// The API at one controller.
+    /// The API at one controller, over a new connection.
     #[must_use]
     pub fn api_of(&self, controller: usize) -> Api {
         Api::at(&self.controllers[controller].address, &self.identity)
@@ -293,10 +297,12 @@ impl Fleet {
     }
 
     fn seat_mut(&mut self, member: Member) -> &mut Seat {
-        match member {
+        let seat = match member {
             Member::Controller(index) => &mut self.controllers[index],
             Member::Agent(index) => &mut self.agents[index].seat,
-        }
+        };
+        seat.api.take();
+        seat
     }
 
     fn place(&self, member: Member) -> Result<Place> {

@@ -178,7 +178,7 @@ impl Hosts {
     pub async fn wait_for_engines(&self) -> Result<()> {
         for (index, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.engine_wanted) {
             let engine = self.engine(index);
-            let answers = try_until(ENGINE_DEADLINE, async || engine.docker(&["version"]).map(drop)).await;
+            let answers = try_until(ENGINE_DEADLINE, async || engine.answers()).await;
             answers.with_context(|| super::log_scan::tail(&host.dir.join("engine.log"), 20))?;
             load_images(&engine)?;
         }
@@ -324,10 +324,10 @@ impl Drop for Host {
 /// The test images, copied from the machine's own engine unless they are there.
 fn load_images(engine: &Engine) -> Result<()> {
     let mut images = vec!["berth-app:1", "berth-app:2"];
-    if Engine::local().docker(&["image", "inspect", SHELL_IMAGE]).is_ok() {
+    if Engine::local().has_image(SHELL_IMAGE) {
         images.push(SHELL_IMAGE);
     }
-    if engine.docker(&[&["image", "inspect"], images.as_slice()].concat()).is_ok() {
+    if images.iter().all(|image| engine.has_image(image)) {
         return Ok(());
     }
     let mut save = Engine::local().command(&[&["save"], images.as_slice()].concat());

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::command::output;
+use super::engine::Engine;
 use super::hosts::Quotas;
 
 /// Whether a container engine answers and the test image is there.
 pub fn require_docker() -> bool {
     met("a container engine with the image berth-app:2 (`make images`)", || {
-        output(Command::new("docker").args(["image", "inspect", "berth-app:2"])).is_ok()
+        Engine::local().has_image("berth-app:2")
     })
 }
 

@@ -20,8 +20,8 @@ use super::watchdog::{LIMIT, Watchdog};
 
 /// As many tests as run side by side, see [`turn`]: most of their time goes by waiting, and beyond this number two cores are
 /// late for the timeouts that tests are about.
-pub const PLACES: u32 = 4;
-static TURNS: Semaphore = Semaphore::const_new(PLACES as usize);
+const PLACES: usize = 5;
+static TURNS: Semaphore = Semaphore::const_new(PLACES);
 
 const SLOTS: u8 = 100;
 const PORTS_A_SLOT: u16 = 40;
@@ -48,12 +48,7 @@ pub struct Turn {
 
 /// One of the places for tests that run side by side, as soon as there is one.
 pub async fn turn() -> Turn {
-    turn_of(1).await
-}
-
-/// So many of them.
-pub async fn turn_of(places: u32) -> Turn {
-    Turn { _permit: TURNS.acquire_many(places).await.expect("it is never closed") }
+    Turn { _permit: TURNS.acquire().await.expect("it is never closed") }
 }
 
 // === impl Slot ===
@@ -77,7 +72,9 @@ impl Slot {
         let mut taken = None;
         for number in 0..SLOTS {
             let lock_path = root.join(format!("{number}.lock"));
-            if taken.is_some() && !lock_path.exists() {
+            let dir = root.join(number.to_string());
+            // The folder is the first thing of a slot and the last: without it there is nothing to sweep.
+            if taken.is_some() && !dir.exists() {
                 continue;
             }
             let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
@@ -86,7 +83,6 @@ impl Slot {
                 Err(TryLockError::WouldBlock) => continue,
                 Err(TryLockError::Error(error)) => return Err(error).context("lock a slot"),
             }
-            let dir = root.join(number.to_string());
             let slot = Self { number, _watchdog: Watchdog::over(dir.clone(), limit), dir, _lock: lock };
             slot.sweep();
             if taken.is_none() {

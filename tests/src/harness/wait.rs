@@ -6,8 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
+/// Much is there at once, so the first pauses are short; each is a quarter longer than the one before.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+/// Where it matters when something happens.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many times longer than on any real machine everything may take: `BERTH_PATIENCE`, for emulated ones.
@@ -20,14 +24,20 @@ pub fn patience() -> u32 {
 ///
 /// # Errors
 /// When it does not hold by the deadline: the last thing that was missing.
-pub async fn try_until<T>(deadline: Duration, mut condition: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub async fn try_until<T>(deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    repeat(deadline, LONGEST_PAUSE, condition).await
+}
+
+async fn repeat<T>(
+    deadline: Duration,
+    longest_pause: Duration,
+    mut condition: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let deadline = deadline * patience();
     let end = Instant::now() + deadline;
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pause = FIRST_PAUSE;
     let mut missing = anyhow::anyhow!("the first attempt did not even end");
     loop {
-        ticks.tick().await;
         // One attempt may hang, as calls to a partitioned controller do: it must not outlive the deadline.
         match timeout(end.saturating_duration_since(Instant::now()), condition()).await {
             Ok(Ok(value)) => return Ok(value),
@@ -37,18 +47,26 @@ pub async fn try_until<T>(deadline: Duration, mut condition: impl AsyncFnMut() -
         if Instant::now() >= end {
             return Err(missing).with_context(|| format!("not within {deadline:?}"));
         }
+        // From the end of an attempt: a dear one must not keep the machine from what it waits for.
+        sleep(pause).await;
+        pause = longest_pause.min(pause + pause / 4);
     }
 }
 
-/// The same; a deadline missed fails the test with the claim and with what was missing.
+/// As [`try_until`]; a deadline missed fails the test with the claim and with what was missing.
 ///
 /// # Panics
 /// When the condition does not hold by the deadline.
 pub async fn until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> T {
-    match try_until(deadline, condition).await {
-        Ok(value) => value,
-        Err(error) => panic!("{claim}: {error:#}"),
-    }
+    try_until(deadline, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
+}
+
+/// The same for who measures how long it takes: it is seen within a tenth of a second.
+///
+/// # Panics
+/// When the condition does not hold by the deadline.
+pub async fn just_until<T>(claim: &str, deadline: Duration, condition: impl AsyncFnMut() -> Result<T>) -> T {
+    repeat(deadline, POLL_INTERVAL, condition).await.unwrap_or_else(|error| panic!("{claim}: {error:#}"))
 }
 
 /// Lets `period` pass, in which `invariant` has to hold at every look.

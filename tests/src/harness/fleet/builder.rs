@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -11,7 +12,7 @@ use super::{Agent, Fleet, Member, Seat};
 use crate::harness::api::id_of;
 use crate::harness::daemon::Daemon;
 use crate::harness::hosts::{Hosts, Kind, Quotas};
-use crate::harness::slot::{PLACES, Slot, Turn, turn_of};
+use crate::harness::slot::{Slot, Turn, turn};
 use crate::harness::wait::try_until;
 use crate::harness::watchdog::LIMIT;
 use crate::harness::{binary, command, control_groups};
@@ -39,7 +40,6 @@ pub struct Builder {
     agent_flags: Vec<String>,
     spare_agent_flags: Vec<String>,
     limit: Duration,
-    places: u32,
     stored: Option<PathBuf>,
 }
 
@@ -60,7 +60,6 @@ impl Default for Builder {
             agent_flags: Vec::new(),
             spare_agent_flags: Vec::new(),
             limit: LIMIT,
-            places: 1,
             stored: None,
         }
     }
@@ -172,26 +171,12 @@ impl Builder {
         self
     }
 
-    /// No other test runs beside it: it loads the machine more than others could bear, or has what there is one of.
-    #[must_use]
-    pub fn alone(mut self) -> Self {
-        self.places = PLACES;
-        self
-    }
-
-    /// One other test runs beside it at most: it measures, and mostly waits.
-    #[must_use]
-    pub fn beside_one(mut self) -> Self {
-        self.places = PLACES - 1;
-        self
-    }
-
     /// Starts it all, and waits until every agent is registered and connected.
     ///
     /// # Panics
     /// When something does not come up; the logs of what did are printed.
     pub async fn start(self) -> Fleet {
-        let turn = turn_of(self.places).await;
+        let turn = turn().await;
         let mut fleet = self.prepare(turn).await.expect("prepare the fleet");
         if let Err(error) = bring_up(&mut fleet, self.controllers, self.agents).await {
             panic!("the fleet does not come up: {error:#}");
@@ -283,7 +268,13 @@ impl Builder {
         let network = address.rsplit_once('.').map_or("127.0.0", |(network, _)| network);
         arguments.extend(self.controller_flags.iter().map(|flag| flag.replace(NETWORK, network)));
         let daemon = Daemon::new(&name, binary::path("berth-controller")?, arguments, &dir);
-        Ok(Seat { daemon, host: self.on_hosts.then_some(number), address, cut_off: false })
+        Ok(Seat {
+            daemon,
+            host: self.on_hosts.then_some(number),
+            address,
+            cut_off: false,
+            api: OnceLock::new(),
+        })
     }
 
     fn agent(&self, number: usize, controllers: &[String], fleet: &Fleet) -> Result<Agent> {
@@ -330,7 +321,7 @@ impl Builder {
             arguments.extend(self.spare_agent_flags.iter().cloned());
         }
         let daemon = Daemon::new(&name, binary::path("berth-agent")?, arguments, &dir);
-        let seat = Seat { daemon, host, address: String::new(), cut_off: false };
+        let seat = Seat { daemon, host, address: String::new(), cut_off: false, api: OnceLock::new() };
         Ok(Agent { seat, zone, instance_id: String::new() })
     }
 }

@@ -41,6 +41,12 @@ impl Fleet {
         self.seat(member).daemon.memory_kib()
     }
 
+    /// Everything that a member has logged.
+    #[must_use]
+    pub fn log(&self, member: Member) -> String {
+        self.seat(member).daemon.log()
+    }
+
     /// The process of a member; nothing when it does not run.
     #[must_use]
     pub fn pid(&self, member: Member) -> Option<u32> {
@@ -189,8 +195,9 @@ impl Fleet {
         note("route", &on_host("ip route show table all | sed '/^local/d; /^broadcast/d; /cache/d'")?);
         // Counters tell of packets, not of rules.
         note("rule", &on_host("nft list ruleset | sed 's/counter packets [0-9]* bytes [0-9]*//'")?);
-        // Networks of other tests come and go in the sight of all.
-        note("mount", &on_host(r"cut -d' ' -f2 /proc/self/mounts | sed '\,^/run/\(docker/\)\?netns/,d'")?);
+        // Networks and containers of other tests come and go in the sight of all. This host's engine has other folders.
+        let own = r"sed -E '\,^(/run/(docker/)?netns|/var/lib/docker)/,d'";
+        note("mount", &on_host(&format!("cut -d' ' -f2 /proc/self/mounts | {own}"))?);
         for group in control_groups::of_instance(self.instance(agent)) {
             note("control group", &group.display().to_string());
         }
