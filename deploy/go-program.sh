@@ -7,6 +7,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 PROGRAM=${1:-}
+# They run for seconds: optimising them would take longer.
+QUICKLY=(-gcflags 'all=-N -l -dwarf=false' -ldflags '-s -w')
 case $PROGRAM in
 session-manager-plugin)
     WANTED=tests/e2e/plugin
@@ -25,6 +27,7 @@ runsc)
     PACKAGE=gvisor.dev/gvisor/runsc
     # It knows the insides of the compiler that it was written for; with the C library its sandbox ends at its start.
     export GOTOOLCHAIN=go1.23.6 CGO_ENABLED=0
+    QUICKLY=()
     ;;
 *) sed -n '2,5p' "$0"; exit 2 ;;
 esac
@@ -41,7 +44,7 @@ if ! cmp -s "$WANTED/go.mod" "$FOLDER/go.mod"; then
     trap 'chmod -R u+w "$scratch" && rm -rf "$scratch"' EXIT
     cp "$WANTED/go.mod" "$WANTED/go.sum" "$scratch/"
     mkdir -p "$FOLDER"
-    (cd "$scratch" && GOPATH=$scratch/go GOFLAGS=-mod=mod go build -o "$FOLDER/$PROGRAM" "$PACKAGE") >&2
+    (cd "$scratch" && GOPATH=$scratch/go GOFLAGS=-mod=mod go build "${QUICKLY[@]}" -o "$FOLDER/$PROGRAM" "$PACKAGE") >&2
     # Last: what is half built is built again.
     cp "$WANTED/go.mod" "$FOLDER/go.mod"
 fi

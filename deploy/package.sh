@@ -28,23 +28,14 @@ need() {
         die "apt could not install: $*"
 }
 
-# Prints the folder in which the programs are.
+# `build [static]`: prints the folder in which the programs are. One compilation gives both kinds.
 build() {
     [ -z "${BERTH_BIN_DIR:-}" ] || { realpath "$BERTH_BIN_DIR"; return; }
     # Which lines are where is a sixth of the time that compiling takes, and most of a program's size: only what Debian's tools
     # put beside the programs has it.
-    CARGO_PROFILE_RELEASE_DEBUG=line-tables-only cargo build --quiet --locked --release "${PROGRAMS[@]/#/--package=}"
-    echo "$TARGET/release"
-}
-
-build_static() {
-    [ -z "${BERTH_BIN_DIR:-}" ] || { realpath "$BERTH_BIN_DIR"; return; }
-    local program
-    for program in "${PROGRAMS[@]}"; do
-        cargo rustc --quiet --locked --release --package "$program" --bin "$program" --target-dir "$TARGET/static" -- \
-            -C target-feature=+crt-static -C strip=symbols
-    done
-    echo "$TARGET/static/release"
+    RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/static.sh CARGO_PROFILE_RELEASE_DEBUG=line-tables-only \
+        cargo build --quiet --locked --release "${PROGRAMS[@]/#/--package=}" || die "the programs could not be built"
+    echo "$TARGET/release/${1:-}"
 }
 
 # `assemble PROGRAMS FOLDER`: what there is to install, as it lies below /.
@@ -84,7 +75,7 @@ make_deb() {
 
 make_archive() {
     local programs folder=$OUTPUT/archive name
-    programs=$(build_static)
+    programs=$(build static)
     for name in "${PROGRAMS[@]}"; do
         ! readelf --program-headers "$programs/$name" | grep -q INTERP || die "$programs/$name is not static"
     done

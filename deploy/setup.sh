@@ -134,20 +134,26 @@ ensure_engine() {
 (sudo usermod -aG docker $(id -un), then log in again) or work as root"
 }
 
-# What tests can also bring themselves, each in a folder of the build.
-bring_tools_of_tests() {
-    ./fetch.sh docker-registry docker-registry >/dev/null ||
-        say "the image registry could not be fetched: the tests that need it will be skipped"
-    ./fetch.sh busybox-static busybox >/dev/null ||
-        say "busybox could not be fetched: the tests that need it will be skipped"
+build_tools_of_tests() {
     ./go-program.sh session-manager-plugin >/dev/null ||
         say "AWS's session-manager-plugin could not be built, which needs Go: the test that needs it will be skipped"
     for program in pebble h2spec; do
         ./go-program.sh "$program" >/dev/null ||
             say "$program could not be built, which needs Go: the test that needs it will be skipped"
     done
+}
+
+# What tests can also bring themselves, each in a folder of the build.
+bring_tools_of_tests() {
+    # While the others are downloaded.
+    build_tools_of_tests &
+    ./fetch.sh docker-registry docker-registry >/dev/null ||
+        say "the image registry could not be fetched: the tests that need it will be skipped"
+    ./fetch.sh busybox-static busybox >/dev/null ||
+        say "busybox could not be fetched: the tests that need it will be skipped"
     ./axe.sh >/dev/null || say "axe-core could not be fetched, which needs npm: the test of the console will be skipped"
     ./aws-clients.sh >/dev/null || say "the AWS clients could not be installed: the tests that need them will be skipped"
+    wait
 }
 
 check_rust

@@ -48,10 +48,10 @@ impl Container {
 // === impl Engine ===
 
 impl Engine {
-    /// The machine's own.
+    /// The machine's own, where agents look for it too.
     #[must_use]
     pub fn local() -> Self {
-        Self { address: None }
+        Self { address: std::env::var("DOCKER_HOST").ok().filter(|address| !address.is_empty()) }
     }
 
     /// The one at an address, such as `unix:///run/x.sock`.
