@@ -128,6 +128,8 @@ firewalls() {
     ip -n neighbour link set eth0 up
     ip -n neighbour route add default via 10.1.0.1
     systemctl start firewalld
+    # Until then it lets everything through.
+    await "firewalld has its rules" firewall-cmd --state
     HOST=neighbour await "others find a task behind firewalld, and it its endpoint" finds_endpoint "$address:8080"
     HOST='' await "containers find their endpoint behind firewalld" finds_endpoint "10.0.0.1:$port"
     systemctl stop firewalld

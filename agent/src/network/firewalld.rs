@@ -10,6 +10,8 @@ use crate::program::run;
 /// What it is called there, and the links that are in it.
 const ZONE: &str = "berth";
 const LINKS: &str = "berth+";
+/// What lets packets through to that zone. Firewalld refuses a policy that is called as a zone is.
+const POLICY: &str = "to-berth";
 /// Its chain in which every zone stands. There is no such chain where it does not run, or leaves the rules to iptables.
 const ZONES: [&str; 4] = ["chain", "inet", "firewalld", "mangle_PREROUTING_ZONES"];
 
@@ -30,7 +32,7 @@ pub(super) struct Firewalld {
 impl Firewalld {
     /// Lets packets through to tasks and from them.
     pub(super) async fn open(&mut self) -> Result<(), String> {
-        if has_zone().await.unwrap_or(true) {
+        if is_open().await.unwrap_or(true) {
             return Ok(());
         }
         if let Some(outcome) = self.lately(Instant::now()) {
@@ -57,7 +59,7 @@ impl Firewalld {
     }
 }
 
-/// Has it make the zone.
+/// Has it make the zone and the policy.
 async fn tell() -> Result<(), String> {
     let mut failures = Vec::new();
     for step in steps() {
@@ -66,8 +68,8 @@ async fn tell() -> Result<(), String> {
         failures.extend(told.err());
     }
     run("firewall-cmd", &["--quiet", "--reload"], "").await?;
-    // What was there already is refused, and versions before 0.9 have no policies and need none.
-    if has_zone().await == Some(true) { Ok(()) } else { Err(failures.join("; ")) }
+    // What was there already is refused, so only the result tells.
+    if is_open().await == Some(true) { Ok(()) } else { Err(failures.join("; ")) }
 }
 
 /// Takes the zone away; it is no error when there is none.
@@ -75,11 +77,21 @@ pub(super) async fn remove() {
     if has_zone().await != Some(true) {
         return;
     }
-    for what in ["policy", "zone"] {
-        let delete = format!("--delete-{what}={ZONE}");
+    for (what, name) in [("policy", POLICY), ("zone", ZONE)] {
+        let delete = format!("--delete-{what}={name}");
         let _ = run("firewall-cmd", &["--quiet", "--permanent", &delete], "").await;
     }
     let _ = run("firewall-cmd", &["--quiet", "--reload"], "").await;
+}
+
+/// Whether packets pass both ways; none where it does not run.
+async fn is_open() -> Option<bool> {
+    Some(has_zone().await? && !lacks_policy(&run("nft", &["list", "chains", "inet"], "").await.ok()?))
+}
+
+/// By a listing of chains. Versions before 0.9 have no policies and need none.
+fn lacks_policy(chains: &str) -> bool {
+    chains.contains("filter_FORWARD_POLICIES") && !chains.contains(&format!("_{POLICY} "))
 }
 
 /// Whether the links of tasks have a zone; none where nobody asks for one.
@@ -94,16 +106,25 @@ fn steps() -> [String; 7] {
         format!("--new-zone={ZONE}"),
         format!("--zone={ZONE} --set-target=ACCEPT"),
         format!("--zone={ZONE} --add-interface={LINKS}"),
-        format!("--new-policy={ZONE}"),
-        format!("--policy={ZONE} --set-target=ACCEPT"),
-        format!("--policy={ZONE} --add-ingress-zone=ANY"),
-        format!("--policy={ZONE} --add-egress-zone={ZONE}"),
+        format!("--new-policy={POLICY}"),
+        format!("--policy={POLICY} --set-target=ACCEPT"),
+        format!("--policy={POLICY} --add-ingress-zone=ANY"),
+        format!("--policy={POLICY} --add-egress-zone={ZONE}"),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zone_is_enough_only_where_there_are_no_policies() {
+        let zone = "chain filter_FORWARD_ZONES { } chain filter_FWD_berth { }";
+        let others = format!("{zone} chain filter_FORWARD_POLICIES_pre {{ }}");
+        assert!(!lacks_policy(zone));
+        assert!(lacks_policy(&others));
+        assert!(!lacks_policy(&format!("{others} chain filter_FWD_policy_to-berth {{ }}")));
+    }
 
     #[test]
     fn a_failure_is_known_until_it_is_tried_again_and_that_is_soon() {
