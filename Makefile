@@ -9,8 +9,10 @@ help: ## list the targets
 setup: ## install what is missing, start a container engine if none answers
 	@deploy/setup.sh
 
+# To be run soon: without what only a debugger and the next change have use for, which plain `cargo build` keeps.
 build: setup ## build all programs of Berth
-	cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy
+	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_PROFILE_DEV_STRIP=none \
+		cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy
 
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
 	@deploy/images.sh

@@ -3,11 +3,10 @@
 # can do that, and wants to be told that it may.
 set -euo pipefail
 
-# Tests wait much of the time: more of them run side by side than there are cores.
+# Tests with processes and containers of their own wait much of the time: more of them run side by side than there are cores.
 case ${1##*/} in
 # As many as the harness has places.
 api-* | docker-* | e2e-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-5} ;;
-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 1))} ;;
 esac
 # How this was compiled is not how tests compile what they need.
 unset RUSTC_WORKSPACE_WRAPPER

@@ -13,11 +13,12 @@ use crate::fixture;
 use crate::world::World;
 
 /// The state is consistent, and no host is promised to more than fits on it. Looks every two seconds: what is wrong
-/// then stays wrong.
-pub(crate) fn check_state(world: &World) {
-    if world.now.unix_ms() % 2000 != 0 {
+/// then stays wrong. A state that was looked at is not looked at again.
+pub(crate) fn check_state(world: &mut World) {
+    if world.now.unix_ms() % 2000 != 0 || world.checked == Some(world.revision) {
         return;
     }
+    world.checked = Some(world.revision);
     let violations = invariant::check(&world.state);
     assert!(violations.is_empty(), "{violations:?}");
     for instance in world.state.instances() {

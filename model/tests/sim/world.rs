@@ -33,6 +33,8 @@ pub(crate) struct World {
     pub(crate) dice: Dice,
     pub(crate) state: State,
     pub(crate) revision: u64,
+    /// The last one that the oracle has looked at.
+    pub(crate) checked: Option<u64>,
     pub(crate) now: Timestamp,
     pub(crate) policy: Policy,
     pub(crate) agents: BTreeMap<InstanceId, Agent>,
@@ -85,6 +87,7 @@ impl World {
             reap_at: START,
             log: Vec::new(),
             forgets_wakes: false,
+            checked: None,
             rebalance_at: START,
             queue_at: None,
         };

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// Much is there at once, so the first pauses are short; each is a quarter longer than the one before.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -48,7 +48,7 @@ async fn repeat<T>(
             return Err(missing).with_context(|| format!("not within {deadline:?}"));
         }
         // From the end of an attempt: a dear one must not keep the machine from what it waits for.
-        sleep(pause).await;
+        tokio::time::sleep(pause).await;
         pause = longest_pause.min(pause + pause / 4);
     }
 }
