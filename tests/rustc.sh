@@ -13,8 +13,8 @@ case " $* " in
 esac
 
 case " $* " in
-# Of the schema there are no tests inside, and build scripts and benches are compiled once.
-*' --test '* | *' --cfg test '* | *' build_script_build '* | *' berth_proto '*)
+# Build scripts and benches are compiled once.
+*' --test '* | *' --cfg test '* | *' build_script_build '*)
     # Not by CLIPPY_ARGS: cargo, which does not have it, would compile everything again.
     exec "$(dirname "$rustc")/clippy-driver" "$rustc" "$@" -Dwarnings
     ;;

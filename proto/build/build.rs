@@ -1,15 +1,14 @@
-//! Compiles the schema without protoc, and derives from it the AWS spelling of every enum value and how messages with
-//! secrets are printed.
+//! Compiles the schema without protoc, and derives from it the AWS spelling of every enum value and how messages are
+//! printed.
 
+mod printed;
 mod services;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
-use prost_reflect::{
-    DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, MessageDescriptor,
-};
+use prost_reflect::{DescriptorPool, EnumDescriptor, ExtensionDescriptor, MessageDescriptor};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = proto_files(Path::new("berth"))?;
@@ -20,12 +19,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("descriptor_set.bin"), &set)?;
     let pool = DescriptorPool::decode(set.as_slice())?;
     std::fs::write(out.join("aws_names.rs"), aws_names(&pool)?)?;
-    let discreet = discreet(&pool)?;
-    std::fs::write(out.join("discreet.rs"), debug_impls(&discreet)?)?;
+    std::fs::write(out.join("printed.rs"), printed::impls(&pool)?)?;
     std::fs::write(out.join("portable.rs"), portable(&pool)?)?;
     prost_build::Config::new()
         .btree_map(["."])
-        .skip_debug(discreet.iter().map(|one| format!(".{}", one.message.full_name())))
+        .skip_debug(["."])
+        .enum_attribute(".", "#[derive(Debug)]")
         .service_generator(Box::new(services::Services))
         .compile_fds(prost_types::FileDescriptorSet::decode(set.as_slice())?)?;
     Ok(())
@@ -45,61 +44,35 @@ fn proto_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// One `Portable` impl for every message.
+/// Every message that becomes a struct.
+fn messages(pool: &DescriptorPool) -> impl Iterator<Item = MessageDescriptor> {
+    pool.all_messages()
+        .filter(|message| message.package_name().starts_with("berth.") && !message.is_map_entry())
+}
+
+/// One `Portable` impl for every message. Most that no call carries are only parts of others: theirs is compiled where it is used.
 fn portable(pool: &DescriptorPool) -> Result<String, std::fmt::Error> {
+    let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let carried: Vec<_> = methods.flat_map(|method| [method.input(), method.output()]).collect();
     let mut code = String::new();
-    let ours = |message: &MessageDescriptor| message.package_name().starts_with("berth.");
-    for message in pool.all_messages().filter(|message| ours(message) && !message.is_map_entry()) {
-        writeln!(code, "portable!({});", path(&message))?;
+    for message in messages(pool) {
+        let attribute = if carried.contains(&message) { "" } else { ", inline" };
+        writeln!(code, "portable!({}{attribute});", path(&message))?;
     }
     Ok(code)
 }
 
-/// Where prost puts a message: one within another is in a module with the other's name.
 fn path(message: &MessageDescriptor) -> String {
-    let within = match message.parent_message() {
-        Some(parent) => snake(&path(&parent)),
-        None => message.package_name().replace("berth.", "crate::").replace('.', "::"),
+    path_of(message.package_name(), message.parent_message(), message.name())
+}
+
+/// Where prost puts a type: one within a message is in a module with the message's name.
+fn path_of(package: &str, parent: Option<MessageDescriptor>, name: &str) -> String {
+    let within = match parent {
+        Some(parent) => snake(&path(&parent)).replace("::_", "::"),
+        None => package.replace("berth.", "crate::").replace('.', "::"),
     };
-    format!("{within}::{}", rust_type(message.name()))
-}
-
-/// A message that holds a secret.
-struct Discreet {
-    message: MessageDescriptor,
-    /// What of it may be printed.
-    shown: Vec<FieldDescriptor>,
-}
-
-/// Every message that holds a secret.
-fn discreet(pool: &DescriptorPool) -> Result<Vec<Discreet>, Box<dyn std::error::Error>> {
-    let option =
-        pool.get_extension_by_name("berth.options.v1.secret").ok_or("the schema lost its secret option")?;
-    let is_secret = |field: &FieldDescriptor| field.options().get_extension(&option).as_bool() == Some(true);
-    let messages = pool.all_messages().filter(|message| message.fields().any(|field| is_secret(&field)));
-    Ok(messages
-        .map(|message| {
-            let shown = message.fields().filter(|field| !is_secret(field)).collect();
-            Discreet { message, shown }
-        })
-        .collect())
-}
-
-/// What prost would derive, without the secrets.
-fn debug_impls(discreet: &[Discreet]) -> Result<String, std::fmt::Error> {
-    let mut code = String::new();
-    for Discreet { message, shown } in discreet {
-        let name = message.name();
-        writeln!(code, "impl std::fmt::Debug for {} {{", path(message))?;
-        writeln!(code, "    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {{")?;
-        writeln!(code, "        formatter.debug_struct({name:?})")?;
-        for field in shown {
-            let field = field.name();
-            writeln!(code, "            .field({field:?}, &self.r#{field})")?;
-        }
-        writeln!(code, "            .finish_non_exhaustive()\n    }}\n}}")?;
-    }
-    Ok(code)
+    format!("{within}::{}", rust_type(name))
 }
 
 /// One `AwsName` impl for every enum of the ECS package.

@@ -4,160 +4,124 @@
 //! schema itself carries as an option, and what numbers in it stand for ([`latency`]). Fields that are secrets say so in the schema, and are never printed. This crate may use no other crate of the workspace.
 #![forbid(unsafe_code)]
 #![allow(clippy::allow_attributes_without_reason, reason = "attributes of the generated code")]
+#![cfg_attr(test, allow(dead_code, reason = "what the generated code calls"))]
+
+/// A file that the build has written. It is large, and left out where this crate is compiled once more for its lints: tests
+/// that need it are outside.
+macro_rules! generated {
+    ($name:literal) => {
+        #[cfg(not(test))]
+        include!(concat!(env!("OUT_DIR"), "/", $name, ".rs"));
+    };
+}
+
+/// A package of the schema.
+macro_rules! version {
+    ($module:ident, $package:literal) => {
+        #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
+        pub mod $module {
+            generated!($package);
+        }
+    };
+}
 
 pub mod latency;
+mod printed;
 pub mod rpc;
 
 /// The ECS API: messages, members and operations named as AWS names them.
 pub mod ecs {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.ecs.v1");
-    }
+    version!(v1, "berth.ecs.v1");
 }
 
 /// The part of the STS API that says who a caller is.
 pub mod sts {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.sts.v1");
-    }
+    version!(v1, "berth.sts.v1");
 }
 
 /// The part of the EC2 API that tells networks.
 pub mod ec2 {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.ec2.v1");
-    }
+    version!(v1, "berth.ec2.v1");
 }
 
 /// The part of the IAM API that keeps roles.
 pub mod iam {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.iam.v1");
-    }
+    version!(v1, "berth.iam.v1");
 }
 
 /// The part of the Elastic Load Balancing API that is served.
 pub mod elb {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v2 {
-        tonic::include_proto!("berth.elb.v2");
-    }
+    version!(v2, "berth.elb.v2");
 }
 
 /// The part of the CodeDeploy API that is about services of ECS.
 pub mod codedeploy {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.codedeploy.v1");
-    }
+    version!(v1, "berth.codedeploy.v1");
 }
 
 /// The part of the Certificate Manager API that is served.
 pub mod acm {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.acm.v1");
-    }
+    version!(v1, "berth.acm.v1");
 }
 
 /// The part of the Cloud Map API that names services.
 pub mod discovery {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.discovery.v1");
-    }
+    version!(v1, "berth.discovery.v1");
 }
 
 /// What controllers and proxies say to each other.
 pub mod traffic {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.traffic.v1");
-    }
+    version!(v1, "berth.traffic.v1");
 }
 
 /// The part of the Application Auto Scaling API that tells what scales.
 pub mod autoscaling {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.autoscaling.v1");
-    }
+    version!(v1, "berth.autoscaling.v1");
 }
 
 /// The part of the CloudWatch API that is served: metrics and alarms.
 pub mod cloudwatch {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.cloudwatch.v1");
-    }
+    version!(v1, "berth.cloudwatch.v1");
 }
 
 /// The part of the ECR API that lets clients into a registry.
 pub mod ecr {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.ecr.v1");
-    }
+    version!(v1, "berth.ecr.v1");
 }
 
 /// Parameters: the part of the Systems Manager API that task definitions refer to.
 pub mod ssm {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.ssm.v1");
-    }
+    version!(v1, "berth.ssm.v1");
 }
 
 /// Secrets: the part of the Secrets Manager API that task definitions refer to.
 pub mod secretsmanager {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.secretsmanager.v1");
-    }
+    version!(v1, "berth.secretsmanager.v1");
 }
 
 /// Logs: the part of the CloudWatch Logs API that the output of containers is read with.
 pub mod logs {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.logs.v1");
-    }
+    version!(v1, "berth.logs.v1");
 }
 
 /// What controllers and agents say to each other.
 pub mod agent {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.agent.v1");
-    }
+    version!(v1, "berth.agent.v1");
 }
 
 /// What controllers say among themselves.
 pub mod peer {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.peer.v1");
-    }
+    version!(v1, "berth.peer.v1");
 }
 
 /// What the command line asks for beyond the ECS API.
 pub mod admin {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.admin.v1");
-    }
+    version!(v1, "berth.admin.v1");
 }
 
 /// What the scheduler can say and do beyond the ECS API.
 pub mod scheduler {
-    #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
-    pub mod v1 {
-        tonic::include_proto!("berth.scheduler.v1");
-    }
+    version!(v1, "berth.scheduler.v1");
 }
 
 /// The encoded descriptor set of the whole schema, for reflection and for walking messages by name.
@@ -177,5 +141,4 @@ pub trait AwsName: Copy + Sized + 'static {
     }
 }
 
-include!(concat!(env!("OUT_DIR"), "/aws_names.rs"));
-include!(concat!(env!("OUT_DIR"), "/discreet.rs"));
+generated!("aws_names");

@@ -24,8 +24,9 @@ pub trait Portable: Message + Default + 'static {
 }
 
 macro_rules! portable {
-    ($message:ty) => {
+    ($message:ty $(, $attribute:meta)?) => {
         impl Portable for $message {
+            $(#[$attribute])?
             fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
                 let mut message = Self::default();
                 merge(bytes, &mut |tag, wire_type, rest, context| {
@@ -34,6 +35,7 @@ macro_rules! portable {
                 Ok(message)
             }
 
+            $(#[$attribute])?
             fn written(&self) -> Vec<u8> {
                 self.encode_to_vec()
             }
@@ -41,7 +43,7 @@ macro_rules! portable {
     };
 }
 
-include!(concat!(env!("OUT_DIR"), "/portable.rs"));
+generated!("portable");
 
 portable!(prost_types::Value);
 

@@ -1,7 +1,7 @@
-//! Messages that are printed, in logs and errors, keep what they hold to themselves.
+//! Messages that are printed, in logs and errors, can be read and keep their secrets.
 #![forbid(unsafe_code)]
 
-use berth_proto::{agent, secretsmanager, ssm};
+use berth_proto::{agent, ecs, secretsmanager, ssm};
 
 #[test]
 fn a_secret_is_in_no_message_that_is_printed() {
@@ -22,4 +22,17 @@ fn a_secret_is_in_no_message_that_is_printed() {
     };
     let printed = format!("{answer:?} {put:?} {container:?}");
     assert!(printed.contains("/db") && !printed.contains("s3cret"), "{printed}");
+}
+
+#[test]
+fn values_of_enums_are_printed_by_name_and_unknown_ones_by_number() {
+    let definition = ecs::v1::TaskDefinition {
+        network_mode: Some(ecs::v1::NetworkMode::Bridge.into()),
+        compatibilities: vec![ecs::v1::Compatibility::Fargate.into(), 999],
+        ..ecs::v1::TaskDefinition::default()
+    };
+    let printed = format!("{definition:?}");
+    for part in ["TaskDefinition { ", " network_mode: Some(Bridge),", " compatibilities: [Fargate, 999],"] {
+        assert!(printed.contains(part), "{part} is not in {printed}");
+    }
 }
