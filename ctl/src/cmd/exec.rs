@@ -70,10 +70,11 @@ impl Exec {
         }
         let session = context.connect()?;
         let task = Of::task(&session, &self.task).await?;
+        // Before the size is read: it may change while the command starts.
+        let resized = listen(SignalKind::window_change())?;
         let command =
             Command { arguments: self.command.clone(), tty: self.tty, size: self.tty.then(size).flatten() };
         let (inlet, mut outlet) = self.of.open(&session, task, Target::Command(command)).await?;
-        let resized = listen(SignalKind::window_change())?;
         let ended = ended()?;
         let raw = self.tty.then(Raw::begin).transpose()?;
         let exit = tokio::select! {
