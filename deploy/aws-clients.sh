@@ -11,11 +11,14 @@ mkdir -p "$(dirname "$FOLDER")"
 # Several test binaries may ask at once; one installs, the others wait for it.
 exec 9>"$FOLDER.lock"
 flock 9
-if ! cmp -s "$WANTED" "$FOLDER/requirements.txt"; then
+if ! cat "$WANTED" deploy/aws-clients.sh | cmp -s - "$FOLDER/made-from"; then
     rm -rf "$FOLDER"
     python3 -m venv "$FOLDER" >&2
     "$FOLDER/bin/pip" install --quiet --disable-pip-version-check --requirement "$WANTED" >&2
+    # They run for seconds, and would spend a quarter of that looking for garbage among the models that they load.
+    start='import atexit, gc; gc.set_threshold(1_000_000); atexit.register(gc.freeze)'
+    for packages in "$FOLDER"/lib/*/site-packages; do echo "$start" >"$packages/garbage.pth"; done
     # Last: what is half installed is installed again.
-    cp "$WANTED" "$FOLDER/requirements.txt"
+    cat "$WANTED" deploy/aws-clients.sh >"$FOLDER/made-from"
 fi
 echo "$FOLDER"

@@ -7,12 +7,13 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 
 OUTPUT=$(mktemp)
+IDLE=$(mktemp)
 TIMES=$(mktemp)
 AGAIN=$(mktemp)
 ALONE=$(mktemp)
 BERTH_SKIP_LIST=$(mktemp)
 export BERTH_SKIP_LIST
-trap 'rm -f "$OUTPUT" "$AGAIN" "$ALONE" "$TIMES" "$BERTH_SKIP_LIST"' EXIT
+trap 'rm -f "$OUTPUT" "$IDLE" "$AGAIN" "$ALONE" "$TIMES" "$BERTH_SKIP_LIST"' EXIT
 status=0
 failed_steps=0
 
@@ -39,12 +40,30 @@ fi
 host=$(rustc -vV | sed -n 's/^host: //p' | tr 'a-z-' 'A-Z_')
 export "CARGO_TARGET_${host}_RUNNER=$PWD/tests/timed.sh"
 
-tests() {
+# `lane NAME ARGUMENT…`: the programs of tests that timed.sh has in this lane.
+lane() {
     # A machine that nobody looks at gives up on what hangs; at a terminal, ^C has to reach the tests.
     local deadline=()
     [ -z "${CI:-}" ] || deadline=(timeout --kill-after=30 3600)
-    "${deadline[@]}" cargo test "${WORKSPACE[@]}" --tests --no-fail-fast "$@" 2>&1 | tee "$OUTPUT"
-    return "${PIPESTATUS[0]}"
+    BERTH_LANE=$1 "${deadline[@]}" cargo test "${WORKSPACE[@]}" --tests --no-fail-fast "${@:2}" 2>&1 </dev/null
+}
+
+# Told in one piece when it is through, without what cargo says in both lanes.
+idle_lane() {
+    lane idle "$@" | sed -E '/^ +(Blocking|Finished|Running) /d; /has been running for/d' >"$IDLE"
+    local ended=$?
+    cat "$IDLE"
+    return $ended
+}
+
+tests() {
+    # A pipeline, since ^C does not reach what runs in the background.
+    { idle_lane "$@" >&3 | lane main "$@" | tee "$OUTPUT"; } 3>&1
+    local ended=("${PIPESTATUS[@]}")
+    # How long those took says only how busy the others were.
+    sed -E 's/ <[0-9.]+s>$//' "$IDLE" >>"$OUTPUT"
+    [ "${ended[0]}" = 0 ] || return 1
+    return "${ended[1]}"
 }
 
 # A few that failed beside others are tried once more, one after the other, if everything else did run: a program of tests

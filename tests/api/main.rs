@@ -2,6 +2,8 @@
 //!
 //! What is asked of each client is in `clients/`, as a program of the client's own language that ends well or says what
 //! is wrong. Agents are simulated: what runs inside a container is for the end-to-end tests.
+//!
+//! Tests begin in the order of their names. Those that wait long have early ones, so that nobody waits for them at the end.
 #![forbid(unsafe_code)]
 
 mod clients;
@@ -103,7 +105,7 @@ async fn a_task_runs_in_the_subnet_and_the_group_that_ec2_describes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_aws_cli_alone_leads_a_service_of_fargate_over_three_hosts() {
+async fn a_service_of_fargate_is_led_over_three_hosts_by_the_aws_cli_alone() {
     let Some(python) = require_aws_clients() else { return };
     if !require_hosts() || !require_shell_image() {
         return;
@@ -148,7 +150,7 @@ async fn codedeploy_and_aws_ecs_deploy_bring_a_new_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_scales_a_service_is_kept_as_it_was_made_and_does_so() {
+async fn all_that_scales_a_service_is_kept_as_it_was_made_and_does_so() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
     Clients::new(&python, &fleet).run("autoscaling.py").await;
@@ -269,7 +271,7 @@ async fn what_tools_rely_on_without_saying_so_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_manual_tells_people_to_type_works() {
+async fn everything_that_the_manual_tells_people_to_type_works() {
     run("manual.py").await;
 }
 

@@ -257,7 +257,7 @@ impl Fleet {
 fn find(path: &Path, text: &[u8], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
         let (path, kind) = (entry.path(), entry.file_type());
-        let has_text = |bytes: Vec<u8>| bytes.windows(text.len()).any(|part| part == text);
+        let has_text = |bytes: Vec<u8>| memchr::memmem::find(&bytes, text).is_some();
         if kind.as_ref().is_ok_and(std::fs::FileType::is_dir) {
             find(&path, text, found);
         } else if kind.is_ok_and(|kind| kind.is_file()) && std::fs::read(&path).is_ok_and(has_text) {
