@@ -42,6 +42,7 @@ musl-gcc musl-tools
 nsenter util-linux
 setpriv util-linux
 flock util-linux
+chrt util-linux
 ps procps
 python3 python3
 chromium chromium
@@ -134,6 +135,12 @@ ensure_engine() {
 (sudo usermod -aG docker $(id -un), then log in again) or work as root"
 }
 
+# One that hangs still tells its version.
+check_engine() {
+    timeout 30 docker info >/dev/null 2>&1 || [ $? != 124 ] ||
+        die "the container engine hangs: 'docker info' has no answer in 30 s. Start it anew; docs/operations.md has more"
+}
+
 build_tools_of_tests() {
     ./go-program.sh session-manager-plugin >/dev/null ||
         say "AWS's session-manager-plugin could not be built, which needs Go: the test that needs it will be skipped"
@@ -159,4 +166,5 @@ bring_tools_of_tests() {
 check_rust
 install_packages
 ensure_engine
+check_engine
 [ "$FOR" != tests ] || bring_tools_of_tests
