@@ -8,9 +8,9 @@ case ${1##*/} in
 # Tests with processes and containers of their own wait much of the time: as many run side by side as the harness has places.
 api-* | docker-* | e2e-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-5} ;;
 # Those of consensus wait for timeouts.
-berth_controller-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 1))} ;;
+berth_controller-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))} ;;
 # The model knows no clock. Its tests run beside all others, whenever those leave a core idle.
-berth_model-* | footprint-* | sim-*) lane=idle; set -- nice -n 19 "$@" ;;
+berth_model-* | footprint-* | sim-*) lane=idle; set -- chrt --idle 0 "$@" ;;
 esac
 [ "${BERTH_LANE:-$lane}" = $lane ] || exit 0
 # How this was compiled is not how tests compile what they need.
