@@ -11,6 +11,7 @@ use berth_tests::harness::engine::Engine;
 use berth_tests::harness::slot::{Slot, turn};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{binary, command, require_docker, require_shell_image};
+use tokio::sync::Mutex;
 
 use super::SOON;
 
@@ -18,11 +19,15 @@ use super::SOON;
 const WITHOUT_END: [&str; 4] = [" -f ", " -it ", "port-forward", "berth top"];
 const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 
+/// One agent of a host has the network of tasks, and only those of these tests ask for that of this machine.
+static TASK_NETWORK: Mutex<()> = Mutex::const_new(());
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_runs_twice_and_leaves_no_trace() {
     if !require_docker() {
         return;
     }
+    let _network = TASK_NETWORK.lock().await;
     let _turn = turn().await;
     let slot = Slot::take().unwrap();
     let dir = slot.dir().join("demo");
@@ -53,6 +58,7 @@ async fn every_line_of_the_ten_minutes_works() {
     if !(require_docker() && require_shell_image()) {
         return;
     }
+    let _network = TASK_NETWORK.lock().await;
     let _turn = turn().await;
     let slot = Slot::take().unwrap();
     let reader = Reader::new(&slot);
