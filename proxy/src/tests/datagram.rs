@@ -81,6 +81,8 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
 
     // One of several addresses of the host: an answer from another one would not be heard.
     let asked = SocketAddr::from(([127, 0, 0, 2], port));
+    // Until the port is open, a hundred clients are refused in no time.
+    until(|| ask(&client(asked)).is_some()).await;
     let client_of = |name: &str| {
         let find = || Some(client(asked)).filter(|client| ask(client).as_deref() == Some(name));
         (0..100).find_map(|_| find()).expect("both get clients")
