@@ -26,7 +26,6 @@ root() {
 tools() {
     cat <<'TOOLS'
 cc gcc
-mold mold
 curl curl
 ip iproute2
 iptables iptables

@@ -29,7 +29,7 @@ step() {
 }
 
 # One compilation gives lints, programs and tests.
-WORKSPACE=(--locked --workspace --config tests/compile.toml)
+WORKSPACE=(--locked --workspace)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/rustc.sh
 if [ ! -x "$(rustc --print sysroot)/bin/clippy-driver" ]; then
     echo "There is no clippy: rustup component add clippy" >&2

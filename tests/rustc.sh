@@ -6,12 +6,6 @@ set -euo pipefail
 rustc=$1
 shift
 
-# Most tests run for less time than inlining (compile.toml) adds to compiling them.
-case " $* " in
-*' controller/src/lib.rs '* | *' model/tests/sim/main.rs '*) ;;
-*' --test '* | *' --cfg test '* | *' berth_bench '* | *' berth_soak '*) set -- "${@/#passes=*/codegen-units=16}" ;;
-esac
-
 case " $* " in
 # Build scripts and benches are compiled once.
 *' --test '* | *' --cfg test '* | *' build_script_build '*)
