@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Berth as people install it, from its package and by the words of deploy/README.md:
+# Berth as people install it, from its package and by the words of docs/install.md:
 #   services.sh install PACKAGE   a cluster for a look around; then the first host of the manual, and a service that runs
 #   services.sh upgrade           another version, which touches no container
 #   services.sh firewalls         ufw and firewalld as they come: tasks find their endpoint, and others find tasks
@@ -37,7 +37,7 @@ manual() {
     awk -v heading="## $1" '
         /^```/ { if (is_block && block !~ /--join/) printf "%s", block; is_block = part && !is_block; block = ""; next }
         is_block { block = block $0 "\n"; next }
-        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-deploy/README.md}" | grep . || die "the manual has nothing in '$1'"
+        /^## / { part = $0 == heading }' "$SOURCE/${MANUAL:-docs/install.md}" | grep . || die "the manual has nothing in '$1'"
 }
 
 follow() {
@@ -68,12 +68,12 @@ look_around() {
 
 install_berth() {
     cp "$1" .
-    follow Install
+    follow "Install the package"
     ! systemctl --quiet is-active "${UNITS[@]}" || die "something runs that nobody has configured"
     ! systemctl start "${UNITS[@]}" 2>/dev/null || die "something starts that nobody has configured"
     man --path berth berth-service berth-controller berth-agent >/dev/null || die "there are no manual pages"
     look_around
-    follow "Make the keys, once"
+    follow "Create the keys"
     follow "Start the controllers"
     follow "Start the agents"
     await "the host is registered" is_registered
@@ -143,7 +143,7 @@ firewalls() {
 way_back() {
     local before MANUAL=docs/operations.md
     before=$(containers)
-    for part in 'Back up' 'Restore a backup' 'The majority of the controllers is lost for good'; do
+    for part in 'Back up' 'Restore a backup' 'Recover from quorum loss'; do
         follow "$part"
         await "the service is there again after '$part'" all_run
         await "the host is there again after '$part'" is_registered

@@ -1,4 +1,4 @@
-"""The table of operations in docs/aws.md: every operation of ECS, and what becomes of a call of it.
+"""The table of operations in docs/reference/operations.md: every operation of ECS, and what becomes of a call of it.
 
 The schema's operations come in the environment. BERTH_UPDATE_GOLDEN=1 writes the table anew.
 """
@@ -31,7 +31,7 @@ def state(operation):
 rows = [f"| {operation} | {state(operation)} |" for operation in sorted(model.operation_names)]
 count = len(served - limited - empty)
 table = "\n".join([f"{count} of {len(rows)} work.", "", "| Operation | State |", "|---|---|", *rows])
-path = pathlib.Path(__file__).parents[3] / "docs/aws.md"
+path = pathlib.Path(__file__).parents[3] / "docs/reference/operations.md"
 text = path.read_text()
 wanted = re.sub(
     r"(<!-- operations -->\n).*(<!-- /operations -->)", lambda found: f"{found[1]}{table}\n{found[2]}", text, flags=re.S
@@ -39,4 +39,4 @@ wanted = re.sub(
 if os.environ.get("BERTH_UPDATE_GOLDEN") == "1":
     path.write_text(wanted)
 elif text != wanted:
-    sys.exit("docs/aws.md is not what this build does: run this test with BERTH_UPDATE_GOLDEN=1")
+    sys.exit("docs/reference/operations.md is not what this build does: run this test with BERTH_UPDATE_GOLDEN=1")
