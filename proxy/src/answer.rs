@@ -19,6 +19,7 @@ use crate::headers::Origin;
 use crate::pace::Pace;
 use crate::record::Record;
 use crate::rule::{host, without_port};
+use crate::stream;
 use crate::target::Busy;
 
 /// The body of an answer.
@@ -57,6 +58,8 @@ pub(crate) enum Fault {
     Trace,
     /// What a rule makes of the request is none.
     Rewrite,
+    /// Targets could read the path in ways that rules protect differently.
+    AmbiguousPath,
     /// The targets speak another protocol than the request.
     WrongProtocol,
     /// It has no token, or one that does not say what it has to.
@@ -119,6 +122,7 @@ fn own(status: StatusCode, kind: &str, body: Bytes) -> Response<Answer> {
 impl Relayed {
     pub(crate) fn new(body: Incoming, connection: Connection, busy: Busy, pace: Pace) -> Self {
         pace.note();
+        stream::limit(&pace);
         Self { body, connection: Some(connection), busy, pace, silence: None, under_way: None, record: None }
     }
 
@@ -134,7 +138,7 @@ impl Relayed {
 
     fn end(&mut self) {
         if let Some(connection) = self.connection.take() {
-            self.busy.target().keep(connection);
+            self.busy.target().keep(connection, self.pace.idle_timeout());
         }
     }
 
@@ -166,7 +170,7 @@ impl Body for Relayed {
         if let (Some(record), Some(Ok(frame))) = (&mut self.record, &frame) {
             record.add_sent(frame.data_ref().map_or(0, Bytes::len));
         }
-        if frame.is_none() {
+        if frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers)) {
             self.end();
         }
         Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
@@ -198,6 +202,7 @@ impl Fault {
             // No registry has these two.
             Self::TooFar => StatusCode::from_u16(463).unwrap_or(StatusCode::BAD_REQUEST),
             Self::WrongProtocol => StatusCode::from_u16(464).unwrap_or(StatusCode::BAD_REQUEST),
+            Self::AmbiguousPath => StatusCode::BAD_REQUEST,
             Self::BadGateway => StatusCode::BAD_GATEWAY,
             Self::NoTarget => StatusCode::SERVICE_UNAVAILABLE,
             Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
@@ -209,15 +214,16 @@ impl Fault {
 
     pub(crate) fn into_response(self) -> Response<Answer> {
         let text = match self {
-            Self::TooFar => "This request has been forwarded too often.\n",
-            Self::BadGateway => "The service gave no answer.\n",
-            Self::NoTarget => "No task of the service takes requests.\n",
-            Self::Timeout => "The service gave no answer in time.\n",
+            Self::TooFar => "X-Forwarded-For has too many addresses.\n",
+            Self::BadGateway => "The target could not be reached or sent an invalid response.\n",
+            Self::NoTarget => "The service has no registered targets.\n",
+            Self::Timeout => "The target did not respond before the timeout.\n",
             Self::Trace => "TRACE is not allowed.\n",
-            Self::Rewrite => "A rule makes of this request what is none.\n",
-            Self::WrongProtocol => "The service speaks another protocol.\n",
-            Self::Unproven => "This needs a valid token, as Authorization: Bearer TOKEN.\n",
-            Self::NoKeys => "The keys to check tokens with cannot be had at the moment.\n",
+            Self::Rewrite => "The rewrite rule produced an invalid request.\n",
+            Self::AmbiguousPath => "The request path is ambiguous.\n",
+            Self::WrongProtocol => "The request does not match the target group's protocol version.\n",
+            Self::Unproven => "A valid token is required in Authorization: Bearer TOKEN.\n",
+            Self::NoKeys => "The keys for JWT validation are unavailable.\n",
         };
         own(self.status(), "text/plain; charset=utf-8", Bytes::from_static(text.as_bytes()))
     }

@@ -17,6 +17,8 @@ use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::TcpUserTimeout;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -25,10 +27,13 @@ use tracing::debug;
 
 use crate::answer::Answer;
 use crate::connection::Spawner;
+use crate::escape::Escaper;
 use crate::headers::Origin;
 use crate::pace::Pace;
-use crate::quiet::{End, Known};
+use crate::quiet::Known;
 use crate::record::Visit;
+use crate::socket::End;
+use crate::stream::Streams;
 use crate::tls::Secure;
 use crate::traffic::{Seat, Traffic};
 use crate::{forward, limits, relay, tls};
@@ -75,6 +80,9 @@ pub(crate) async fn serve(
         Box::pin(relay::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
         return Ok(());
     }
+    // Ends a download that the client has stopped reading. An idle timeout beyond the option's range means none.
+    let stalled_ms = i32::try_from(listener.idle_timeout().as_millis()).unwrap_or(0);
+    setsockopt(&stream, TcpUserTimeout, &stalled_ms.unsigned_abs())?;
     let lifetime = Duration::from_secs(listener.http.client_keep_alive_s.into());
     let client = Client {
         visit: listener.access_log.as_ref().map(|_| Arc::new(Visit::new(&traffic, None))),
@@ -91,6 +99,7 @@ pub(crate) async fn serve(
         scope,
     };
     let ended = match (&listener.tls, listener.is_secure) {
+        (None, false) if listener.is_service_connect => Box::pin(client.either_version(stream)).await,
         (None, false) => Box::pin(client.http1(stream)).await,
         (None, true) => {
             debug!(%peer, %at, "no certificate can be used");
@@ -143,20 +152,43 @@ impl Client {
         }
     }
 
+    /// Service Connect clients use HTTP/2 without TLS, so only their first bytes show the version.
+    async fn either_version(self, stream: TcpStream) -> Result<(), hyper::Error> {
+        const PREFACE: &[u8] = b"PRI ";
+        let detecting = async {
+            let mut start = [0; PREFACE.len()];
+            while let Ok(length @ 1..) = stream.peek(&mut start).await
+                && PREFACE.starts_with(&start[..length])
+            {
+                if length == PREFACE.len() {
+                    return true;
+                }
+                // Peeked bytes keep the socket readable, so there is no event to wait for.
+                sleep(limits::SOCKET_SAMPLE).await;
+            }
+            false
+        };
+        match self.scope.token().run_until_cancelled(timeout(self.idle_timeout, detecting)).await {
+            Some(Ok(true)) => Box::pin(self.http2(stream)).await,
+            Some(Ok(false)) | None => Box::pin(self.http1(stream)).await,
+            Some(Err(_elapsed)) => Ok(()),
+        }
+    }
+
     fn is_old(&self) -> bool {
         self.lifetime.is_some_and(|lifetime| self.began.elapsed() >= lifetime)
     }
 
     async fn http1(self, end: impl End) -> Result<(), hyper::Error> {
         let client = Arc::new(self);
-        let (mut end, mut unread) = (end, Bytes::new());
+        let (mut end, mut unread, mut escaper) = (end, Bytes::new(), Escaper::default());
         loop {
             // Who has begun a request and does not go on is to run out of time.
             let may_rest = unread.is_empty();
-            let known = Known { end, unread, is_flushed: Arc::clone(&client.is_flushed) };
+            let known = Known { end, unread, escaper, is_flushed: Arc::clone(&client.is_flushed) };
             // Boxed, and gone while nobody says anything.
             match Box::pin(Arc::clone(&client).converse(known, may_rest)).await? {
-                Some(known) => (end, unread) = (known.end, known.unread),
+                Some(known) => (end, unread, escaper) = (known.end, known.unread, known.escaper),
                 None => return Ok(()),
             }
             if !unread.is_empty() {
@@ -184,6 +216,7 @@ impl Client {
             .timer(TokioTimer::new())
             .header_read_timeout(client.idle_timeout)
             .max_buf_size(limits::HEAD_BYTES)
+            .max_headers(limits::HEADERS)
             .preserve_header_case(true);
         let mut connection = builder.serve_connection(TokioIo::new(known), service).with_upgrades();
         tokio::select! {
@@ -196,9 +229,10 @@ impl Client {
             () = client.until_quiet(), if may_rest => {
                 let parts = connection.into_parts();
                 return Ok(parts.map(|parts| {
-                    // An empty one would hold on to its whole buffer.
-                    let unread = if parts.read_buf.is_empty() { Bytes::new() } else { parts.read_buf };
-                    Known { unread, ..parts.io.into_inner() }
+                    let known = parts.io.into_inner();
+                    // Copied, because a slice would hold on to hyper's whole buffer.
+                    let unread = [&parts.read_buf[..], &known.unread[..]].concat().into();
+                    Known { unread, ..known }
                 }));
             }
         }
@@ -234,7 +268,7 @@ impl Client {
         let client = Arc::new(self);
         let answering = Arc::clone(&client);
         let service = service_fn(move |request| Box::pin(Arc::clone(&answering).answer(request)));
-        let mut builder = http2::Builder::new(Spawner(client.scope.clone()));
+        let mut builder = http2::Builder::new(Streams(Spawner(client.scope.clone())));
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(limits::STREAMS)

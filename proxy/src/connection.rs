@@ -1,8 +1,11 @@
 //! Connections to targets, in the two versions of HTTP that they speak.
 
 use std::convert::Infallible;
-use std::io;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::{fmt, io};
 
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1::Protocol;
@@ -10,14 +13,14 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper::rt::Executor;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::{KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::pace::Watched;
+use crate::socket::Socket;
 use crate::target::Way;
 use crate::{limits, outward};
 
@@ -27,8 +30,12 @@ pub(crate) enum Connection {
     /// One request at a time.
     One(http1::SendRequest<Watched>),
     /// Many at a time. Clones are the same connection.
-    Many(http2::SendRequest<Watched>),
+    Many(http2::SendRequest<Watched>, StreamLimit),
 }
+
+/// Reads the target's current limit of concurrent streams. The pool holds one clone and each request another, which counts the streams.
+#[derive(Clone)]
+pub(crate) struct StreamLimit(Arc<dyn Fn() -> usize + Send + Sync>);
 
 /// Runs what a connection with HTTP/2 begins, until its scope ends.
 #[derive(Clone, Debug)]
@@ -50,11 +57,10 @@ impl Connection {
         }
         let stream = timeout(patience, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        if is_judged {
-            watch(&stream)?;
-        }
+        let multiplexed = is_http2(protocol).then_some(limits::UNREACHABLE_HTTP2);
+        let stream = Socket::new(stream, if is_judged { Some(limits::UNREACHABLE) } else { multiplexed })?;
         if matches!(way, Way::Secure) {
-            let stream = outward::secure(stream, protocol).await?;
+            let stream = outward::secure(stream, address, protocol).await?;
             return Self::begin(stream, address, protocol, connections).await;
         }
         Self::begin(stream, address, protocol, connections).await
@@ -74,21 +80,16 @@ impl Connection {
             Ok::<(), Infallible>(())
         };
         if is_http2(protocol) {
-            let mut builder = http2::Builder::new(Spawner(connections.clone()));
-            builder
-                .timer(TokioTimer::new())
-                .keep_alive_interval(limits::PING)
-                .keep_alive_timeout(limits::PING)
-                .adaptive_window(true);
-            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-            connections.spawn("connection to a target", OnError::Log, async move { told(connection.await) });
-            return Ok(Self::Many(sender));
+            let (sender, connection) =
+                http2_builder(connections).handshake(stream).await.map_err(io::Error::other)?;
+            let connection = Arc::new(Mutex::new(connection));
+            let weak = Arc::downgrade(&connection);
+            let limit = move || weak.upgrade().map_or(0, |open| open.lock().current_max_send_streams());
+            let running = poll_fn(move |context| Pin::new(&mut *connection.lock()).poll(context));
+            connections.spawn("connection to a target", OnError::Log, async move { told(running.await) });
+            return Ok(Self::Many(sender, StreamLimit(Arc::new(limit))));
         }
-        let (sender, connection) = http1::Builder::new()
-            .preserve_header_case(true)
-            .handshake(stream)
-            .await
-            .map_err(io::Error::other)?;
+        let (sender, connection) = http1_builder().handshake(stream).await.map_err(io::Error::other)?;
         let connection = connection.with_upgrades();
         connections.spawn("connection to a target", OnError::Log, async move { told(connection.await) });
         Ok(Self::One(sender))
@@ -98,21 +99,41 @@ impl Connection {
     pub(crate) fn shared(&self) -> Option<Self> {
         match self {
             Self::One(_) => None,
-            Self::Many(sender) => Some(Self::Many(sender.clone())),
+            Self::Many(sender, limit) => Some(Self::Many(sender.clone(), limit.clone())),
         }
+    }
+
+    /// Requests in progress on a connection that is in the pool.
+    pub(crate) fn streams(&self) -> usize {
+        match self {
+            Self::One(_) => 0,
+            Self::Many(_, limit) => Arc::strong_count(&limit.0) - 1,
+        }
+    }
+
+    /// Whether a connection that is in the pool can start another request now.
+    pub(crate) fn has_room(&self) -> bool {
+        match self {
+            Self::One(_) => true,
+            Self::Many(_, limit) => self.streams() < limit.0().min(limits::STREAMS as usize),
+        }
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Many(_, one), Self::Many(_, other)) if Arc::ptr_eq(&one.0, &other.0))
     }
 
     pub(crate) async fn is_ready(&mut self) -> bool {
         match self {
             Self::One(sender) => sender.ready().await.is_ok(),
-            Self::Many(sender) => sender.ready().await.is_ok(),
+            Self::Many(sender, _) => sender.ready().await.is_ok(),
         }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
         match self {
             Self::One(sender) => sender.is_closed(),
-            Self::Many(sender) => sender.is_closed(),
+            Self::Many(sender, _) => sender.is_closed(),
         }
     }
 
@@ -122,25 +143,47 @@ impl Connection {
     ) -> Result<Response<Incoming>, TrySendError<Request<Watched>>> {
         match self {
             Self::One(sender) => sender.try_send_request(request).await,
-            Self::Many(sender) => sender.try_send_request(request).await,
+            Self::Many(sender, _) => sender.try_send_request(request).await,
         }
     }
 }
 
-/// Has the kernel ask whether the other host is there while it says nothing, and give up soon.
-pub(crate) fn watch(stream: &TcpStream) -> io::Result<()> {
-    let (idle_s, interval_s, count) = limits::SILENCE;
-    setsockopt(stream, KeepAlive, &true)?;
-    setsockopt(stream, TcpKeepIdle, &idle_s)?;
-    setsockopt(stream, TcpKeepInterval, &interval_s)?;
-    setsockopt(stream, TcpKeepCount, &count)?;
-    setsockopt(stream, TcpUserTimeout, &((idle_s + interval_s * count) * 1_000))?;
-    Ok(())
+/// HTTP/1.1 settings for requests and health checks. RFC 9112, section 5, has a proxy repair these two faults of a response.
+pub(crate) fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .preserve_header_case(true)
+        .max_headers(limits::HEADERS)
+        .allow_spaces_after_header_name_in_responses(true)
+        .allow_obsolete_multiline_headers_in_responses(true);
+    builder
+}
+
+/// HTTP/2 settings for requests and health checks. Keep-alive and the adaptive window stay off: both send pings, and gRPC servers disconnect
+/// clients that ping often.
+pub(crate) fn http2_builder(scope: &Shutdown) -> http2::Builder<Spawner> {
+    let mut builder = http2::Builder::new(Spawner(scope.clone()));
+    builder
+        // Until the target's settings arrive.
+        .initial_max_send_streams(1)
+        .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
+        // Clients that stop reading must not block the other streams.
+        .initial_connection_window_size(limits::STREAM_WINDOW_BYTES * limits::STREAMS)
+        .max_header_list_size(u32::try_from(limits::HEAD_BYTES).unwrap_or(u32::MAX));
+    builder
 }
 
 /// Whether targets that speak this get HTTP/2.
 pub(crate) fn is_http2(protocol: Protocol) -> bool {
     matches!(protocol, Protocol::Http2 | Protocol::Grpc)
+}
+
+// === impl StreamLimit ===
+
+impl fmt::Debug for StreamLimit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("StreamLimit").finish_non_exhaustive()
+    }
 }
 
 // === impl Spawner ===

@@ -28,18 +28,20 @@ pub(crate) fn text(key: &[u8], parts: &[&str]) -> String {
 }
 
 /// What a client sends under a name, or under its twin for other sites.
-pub(crate) fn sent<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let all = headers.get_all(COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    let pairs = all.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    pairs
-        .filter(move |(known, _)| known.strip_suffix("CORS").unwrap_or(known) == name)
-        .map(|(_, value)| value)
+/// Compares bytes, because other cookies in the same header need not be ASCII.
+pub(crate) fn sent<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    let all = headers.get_all(COOKIE).into_iter().map(HeaderValue::as_bytes);
+    all.flat_map(|value| value.split(|byte| *byte == b';')).filter_map(move |pair| {
+        let rest = pair.trim_ascii().strip_prefix(name.as_bytes())?;
+        rest.strip_prefix(b"CORS").unwrap_or(rest).strip_prefix(b"=")
+    })
 }
 
 /// Whether an answer sets a cookie of this name.
 pub(crate) fn is_set(headers: &HeaderMap, name: &str) -> bool {
-    let set = headers.get_all(SET_COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    set.filter_map(|value| value.split_once('=')).any(|(known, _)| known.trim() == name)
+    let all = headers.get_all(SET_COOKIE).into_iter().map(HeaderValue::as_bytes);
+    all.filter_map(|value| value.strip_prefix(name.as_bytes()))
+        .any(|rest| rest.trim_ascii().starts_with(b"="))
 }
 
 /// Gives a client a cookie for so long, and the twin that it sends from other sites.
@@ -62,9 +64,9 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.append(COOKIE, HeaderValue::from_static("a=b; AWSALBCORS=1; x"));
         headers.append(COOKIE, HeaderValue::from_static("AWSALB=2;AWSALBTG=3"));
-        assert_eq!(sent(&headers, TARGET).collect::<Vec<_>>(), ["1", "2"]);
-        assert_eq!(sent(&headers, GROUP).collect::<Vec<_>>(), ["3"]);
-        assert_eq!(sent(&headers, "a").collect::<Vec<_>>(), ["b"]);
+        assert_eq!(sent(&headers, TARGET).collect::<Vec<_>>(), [b"1", b"2"]);
+        assert_eq!(sent(&headers, GROUP).collect::<Vec<_>>(), [b"3"]);
+        assert_eq!(sent(&headers, "a").collect::<Vec<_>>(), [b"b"]);
     }
 
     #[test]
@@ -72,5 +74,15 @@ mod tests {
         assert_eq!(text(b"k", &["g", "a"]), text(b"k", &["g", "a"]));
         assert_ne!(text(b"k", &["g", "a"]), text(b"l", &["g", "a"]));
         assert_ne!(text(b"k", &["g", "a"]), text(b"k", &["g", "b"]));
+    }
+
+    #[test]
+    fn cookies_need_not_be_ascii() {
+        for text in ["city=Zürich; AWSALB=1".as_bytes(), b"city=Z\xfcrich; AWSALB=1"] {
+            let value = HeaderValue::from_bytes(text).unwrap();
+            let headers = HeaderMap::from_iter([(COOKIE, value.clone()), (SET_COOKIE, value)]);
+            assert_eq!(sent(&headers, TARGET).collect::<Vec<_>>(), [b"1"]);
+            assert!(is_set(&headers, "city") && !is_set(&headers, "cit"));
+        }
     }
 }

@@ -10,6 +10,7 @@ use berth_process::entropy::Entropy;
 use berth_process::shutdown::OnError;
 use berth_proto::traffic::v1::Protocol;
 use http::request::Parts;
+use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::Either;
 use hyper::body::{Body as _, Incoming};
@@ -26,7 +27,7 @@ use crate::headers::Origin;
 use crate::pace::{Pace, Watched};
 use crate::record::{Record, Visit};
 use crate::rule::{Action, Forward};
-use crate::target::{Busy, Target};
+use crate::target::{Busy, Target, Way};
 use crate::traffic::Traffic;
 use crate::{cookie, headers, limits};
 
@@ -99,7 +100,7 @@ async fn forward(
         // Each attempt is by the table of its moment.
         let routes = traffic.routes();
         let listener = routes.find(origin.at).ok_or(Fault::NoTarget)?;
-        let rule = listener.rule(&head, origin.peer.ip()).ok_or(Fault::NoTarget)?;
+        let rule = listener.rule(&mut head, origin.peer.ip())?;
         if let Some(record) = record {
             record.ruled(rule, &trace);
         }
@@ -115,16 +116,25 @@ async fn forward(
         check_protocol(&head, group.protocol)?;
         let fault = if tried.is_empty() { Fault::NoTarget } else { Fault::BadGateway };
         let known = group.known(&head.headers).filter(|target| !tried.contains(&target.address));
+        if known.is_some() && tried.is_empty() {
+            group.tally.asked();
+        }
         let target = known.or_else(|| group.next(&tried, traffic.entropy())).ok_or(fault)?;
         // It has left since the table was looked at: there is another one.
         let Some(busy) = target.begin() else { continue };
         let can_repeat = head.method.is_idempotent() && body.is_end_stream();
-        let Ok(connection) = target.connect(traffic.scope(), can_repeat).await else {
+        let Ok(connection) = target.connect(traffic.scope(), can_repeat, pace.idle_timeout()).await else {
             group.tally.unreachable();
             tried.push(target.address);
             continue;
         };
-        let sent = headers::to_target(&head, origin, &listener.http, &rule.matcher, group.protocol)?;
+        let scheme = if matches!(target.way, Way::Secure) { Scheme::HTTPS } else { Scheme::HTTP };
+        let mut sent =
+            headers::to_target(&head, origin, &listener.http, &rule.matcher, (group.protocol, scheme))?;
+        // Without this header hyper drops a GET's body of unknown length.
+        if sent.version == Version::HTTP_11 && !body.is_end_stream() && body.size_hint().exact().is_none() {
+            sent.headers.insert(header::TRANSFER_ENCODING, header::HeaderValue::from_static("chunked"));
+        }
         if let Some(record) = record {
             record.forwarded(target);
         }
@@ -161,11 +171,10 @@ async fn forward(
 
 /// Calls of gRPC end with trailers, which need HTTP/2 all the way. Source: ELB user guide, "Target group protocol version".
 fn check_protocol(head: &Parts, protocol: Protocol) -> Result<(), Fault> {
-    let kind = head.headers.get(header::CONTENT_TYPE).map(header::HeaderValue::as_bytes).unwrap_or_default();
     let fits = match protocol {
         Protocol::Grpc => head.version == Version::HTTP_2 && head.method == Method::POST,
         Protocol::Http2 => true,
-        Protocol::Http1 | Protocol::Tcp | Protocol::Unspecified => !kind.starts_with(b"application/grpc"),
+        Protocol::Http1 | Protocol::Tcp | Protocol::Unspecified => !headers::is_grpc(&head.headers),
     };
     if fits { Ok(()) } else { Err(Fault::WrongProtocol) }
 }
@@ -250,7 +259,9 @@ impl Forward {
     pub(crate) fn group(&self, headers: &HeaderMap, entropy: &Entropy) -> Option<&Arc<Group>> {
         let shares = || self.shares.iter().filter(|(_, weight)| *weight > 0);
         if self.sticky_s > 0 {
-            let had = |group: &Group| cookie::sent(headers, cookie::GROUP).any(|said| said == group.cookie);
+            let had = |group: &Group| {
+                cookie::sent(headers, cookie::GROUP).any(|said| said == group.cookie.as_bytes())
+            };
             if let Some((group, _)) = shares().find(|(group, _)| had(group)) {
                 return Some(group);
             }
@@ -277,7 +288,8 @@ impl Group {
         if !stickiness.cookie.is_empty() && cookie::sent(headers, &stickiness.cookie).next().is_none() {
             return None;
         }
-        let had = |target: &&Arc<Target>| cookie::sent(headers, name).any(|said| said == target.cookie);
+        let had =
+            |target: &&Arc<Target>| cookie::sent(headers, name).any(|said| said == target.cookie.as_bytes());
         self.targets.iter().find(had).filter(|target| target.is_well())
     }
 }

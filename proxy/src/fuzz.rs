@@ -2,6 +2,8 @@
 
 use http::Request;
 
+use crate::escape::Escaper;
+use crate::path::{is_plain, loose_readings, normalise};
 use crate::pattern::{Case, Patterns};
 use crate::rule::Matcher;
 use berth_proto::traffic::v1 as wire;
@@ -32,6 +34,33 @@ pub fn rewrite(expression: &str, replacement: &str, uri: &str) {
     let Ok(request) = Request::get(uri).header("host", "shop.example").body(()) else { return };
     let mut head = request.into_parts().0;
     let _ = Matcher::new(&rule).rewrite(&mut head);
+}
+
+/// Normalising any path twice changes nothing more, and the fast path agrees with every reading.
+pub fn path(text: &[u8]) {
+    let given = [b"/", text].concat();
+    let once = normalise(&given).path;
+    let twice = normalise(&once);
+    assert!(once.starts_with(b"/") && twice.path == once && !twice.had_dot_segments, "{given:?}");
+    let is_unchanged = loose_readings(&given).iter().all(|reading| reading.path == given);
+    assert!(!is_plain(&given) || (is_unchanged && once == given), "{given:?}");
+}
+
+/// Escaping never changes a body and finds the request after it, however the stream is split into reads.
+pub fn request_stream(body: &[u8], read_size: u8) {
+    Escaper::default().feed(body);
+    let stream = |target: &str| {
+        let line = format!("PUT /?{target} HTTP/1.1\r\n");
+        let sized = format!("{line}Content-Length: {}\r\n\r\n", body.len());
+        let chunked = format!("{line}Transfer-Encoding: chunked\r\n\r\n{:x};a=\"b\"\r\n<", body.len() + 1);
+        let last = format!("\r\n0\r\nA: <\r\n\r\n{line}\r\n{line}");
+        [sized.as_bytes(), body, chunked.as_bytes(), body, last.as_bytes()].concat()
+    };
+    let (given, mut escaper) = (stream("<"), Escaper::default());
+    let reads = given.chunks(usize::from(read_size) + 1);
+    let escaped: Vec<u8> =
+        reads.flat_map(|read| escaper.feed(read).unwrap_or_else(|| read.to_vec())).collect();
+    assert_eq!(escaped, stream("%3C"));
 }
 
 /// The same, sign by sign: which beginnings of the text the pattern so far covers.
@@ -70,6 +99,22 @@ mod tests {
         assert!(fitting > 100, "{fitting} of them fit");
         for _ in 0..200 {
             rewrite(&text(b"a.*()/"), &text(b"/$1 a\n"), &format!("/{}", text(b"ab/?")));
+        }
+    }
+
+    #[test]
+    fn paths_and_request_streams_keep_their_properties() {
+        let entropy = Entropy::seeded(4);
+        let text = |parts: &[&str]| -> String {
+            (0..entropy.below(12)).map(|_| parts[entropy.below(parts.len() as u64) as usize]).collect()
+        };
+        for read_size in (0..=u8::MAX).cycle().take(2_000) {
+            path(text(&["/", ".", "..", "%", "%2e", "%2F", "%32", "e", ";", "\\"]).as_bytes());
+            request_stream(
+                text(&["GET /< ", "\r\n", "0", "\"", "ü", "content-length:", "transfer-encoding:"])
+                    .as_bytes(),
+                read_size,
+            );
         }
     }
 }

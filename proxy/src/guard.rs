@@ -68,6 +68,11 @@ impl Guard {
         Self { told: told.clone(), keys: all.get(&told.key_set).cloned() }
     }
 
+    /// Whether both accept the same tokens.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.told == other.told
+    }
+
     /// Lets a request pass that has what it needs at this second.
     pub(crate) fn check(&self, headers: &HeaderMap, now: i64) -> Result<(), Fault> {
         let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();

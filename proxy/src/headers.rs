@@ -13,7 +13,7 @@ use http::{Uri, Version};
 use crate::answer::Fault;
 use crate::connection::is_http2;
 use crate::limits::HOPS;
-use crate::rule::{Matcher, without_port};
+use crate::rule::{Matcher, host, without_port};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -56,10 +56,29 @@ impl Origin {
 
 /// What a client asks to go on with after its request, such as `websocket`.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
-    let named = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let asks =
-        named.flat_map(|value| value.split(',')).any(|name| name.trim().eq_ignore_ascii_case("upgrade"));
-    headers.get(header::UPGRADE).filter(|_| asks).cloned()
+    let asks = list(headers, header::CONNECTION).any(|name| name.eq_ignore_ascii_case(b"upgrade"));
+    // After these upgrades the client would send further HTTP requests that no rule sees.
+    let carries_http = |to: &[u8]| {
+        let name = to.split(|byte| *byte == b'/').next().unwrap_or_default();
+        ["h2c", "h2", "http", "tls"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+    };
+    headers
+        .get(header::UPGRADE)
+        .filter(|_| asks && !list(headers, header::UPGRADE).any(carries_http))
+        .cloned()
+}
+
+/// Whether a request is native gRPC. gRPC-Web is not: it needs no trailers.
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+    let rest =
+        headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    matches!(rest, Some([] | [b'+' | b';' | b' ', ..]))
+}
+
+/// The elements of a comma-separated header.
+fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 /// The head of a client's request as its target gets it.
@@ -68,12 +87,13 @@ pub(crate) fn to_target(
     origin: Origin,
     settings: &HttpSettings,
     matcher: &Matcher,
-    protocol: Protocol,
+    (protocol, scheme): (Protocol, Scheme),
 ) -> Result<Parts, Fault> {
     let mut parts = given.clone();
     let is_http2 = is_http2(protocol);
     let upgrade = upgrade(&parts.headers).filter(|_| !is_http2);
-    let wants_trailers = parts.headers.get(header::TE).is_some_and(|value| value == "trailers");
+    let wants_trailers =
+        list(&parts.headers, header::TE).any(|value| value.eq_ignore_ascii_case(b"trailers"));
     strip(&mut parts.headers);
     join_cookies(&mut parts.headers);
     if settings.drops_invalid_headers {
@@ -85,10 +105,13 @@ pub(crate) fn to_target(
     }
     // It was answered when the body was asked for.
     parts.headers.remove(header::EXPECT);
-    // Who names the host in the target of the request means that one.
-    if let Some(host) = parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
-        parts.headers.insert(header::HOST, host);
-    }
+    // The target gets the one host that the rules saw. HTTP/1.0 clients may send none, but HTTP/1.1 requires it.
+    let host = match (host(given), given.headers.get(header::HOST)) {
+        (b"", _) => HeaderValue::try_from(origin.at.ip().to_string()),
+        (host, Some(same)) if same == host => Ok(same.clone()),
+        (host, _) => HeaderValue::from_bytes(host),
+    };
+    parts.headers.insert(header::HOST, host.map_err(|_| Fault::Rewrite)?);
     if parts.uri.authority().is_some() {
         let path = parts.uri.path_and_query().cloned();
         parts.uri = path.map_or_else(|| Uri::from_static("/"), Uri::from);
@@ -109,17 +132,17 @@ pub(crate) fn to_target(
     parts.headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme()));
     parts.headers.insert(FORWARDED_PORT, origin.port().into());
     if is_http2 {
-        make_http2(&mut parts, wants_trailers).ok_or(Fault::Rewrite)?;
+        make_http2(&mut parts, scheme, wants_trailers).ok_or(Fault::Rewrite)?;
     }
     Ok(parts)
 }
 
 /// HTTP/2 has the host in the target of a request.
-fn make_http2(parts: &mut Parts, wants_trailers: bool) -> Option<()> {
+fn make_http2(parts: &mut Parts, scheme: Scheme, wants_trailers: bool) -> Option<()> {
     let host = parts.headers.remove(header::HOST);
     let host = host.as_ref().map_or(&b"localhost"[..], HeaderValue::as_bytes);
     let mut uri = std::mem::take(&mut parts.uri).into_parts();
-    (uri.scheme, uri.authority) = (Some(Scheme::HTTP), Some(Authority::try_from(host).ok()?));
+    (uri.scheme, uri.authority) = (Some(scheme), Some(Authority::try_from(host).ok()?));
     (parts.uri, parts.version) = (Uri::from_parts(uri).ok()?, Version::HTTP_2);
     if wants_trailers {
         parts.headers.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -141,13 +164,12 @@ fn join_cookies(headers: &mut HeaderMap) {
 /// Gives a request a name by which it is found in the logs of everybody who had it.
 pub(crate) fn trace(headers: &mut HeaderMap, clock: &Clock, entropy: &Entropy) -> String {
     let seconds = u32::try_from(clock.unix_ms() / 1_000).unwrap_or(0);
-    let own = format!("1-{seconds:08x}-{:024x}", entropy.u128() >> 32);
-    let given = headers.get(TRACE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let text = match given {
-        "" => format!("Root={own}"),
-        known if known.contains("Root=") => format!("Self={own};{known}"),
-        other => format!("Root={own};{other}"),
-    };
+    let given = String::from_utf8_lossy(headers.get(TRACE).map(HeaderValue::as_bytes).unwrap_or_default());
+    let fields =
+        given.split(';').map(str::trim).filter(|field| !field.is_empty() && !field.starts_with("Self="));
+    let name = if fields.clone().any(|field| field.starts_with("Root=")) { "Self" } else { "Root" };
+    let mut text = format!("{name}=1-{seconds:08x}-{:024x}", entropy.u128() >> 32);
+    text.extend(fields.flat_map(|field| [";", field]));
     if let Ok(value) = HeaderValue::try_from(&text) {
         headers.insert(TRACE, value);
     }
@@ -176,16 +198,12 @@ fn strip(headers: &mut HeaderMap) {
         return;
     }
     // Those that are said most often go anyway, or name no header.
-    let is_usual =
-        |name: &str| ["close", "keep-alive", "upgrade"].iter().any(|it| it.eq_ignore_ascii_case(name));
-    let named: Vec<HeaderName> = headers
-        .get_all(header::CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .map(str::trim)
+    let is_usual = |name: &[u8]| {
+        ["close", "keep-alive", "upgrade"].iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+    };
+    let named: Vec<HeaderName> = list(headers, header::CONNECTION)
         .filter(|name| !is_usual(name))
-        .filter_map(|name| name.parse().ok())
+        .filter_map(|name| HeaderName::from_bytes(name).ok())
         .collect();
     for name in named.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
@@ -249,7 +267,7 @@ mod tests {
         let (parts, ()) = request.body(()).expect("a request").into_parts();
         let peer = "192.0.2.7:5000".parse().expect("an address");
         let origin = Origin { at: "10.0.0.1:8080".parse().expect("one"), peer, is_secure: false };
-        to_target(&parts, origin, settings, &Matcher::default(), Protocol::Http1)
+        to_target(&parts, origin, settings, &Matcher::default(), (Protocol::Http1, Scheme::HTTP))
     }
 
     fn sent(headers: &[(&str, &str)], uri: &str) -> Result<Parts, Fault> {
@@ -268,7 +286,7 @@ mod tests {
         let parts = sent(&given, "/path?q=1").expect("forwarded");
         let mut names: Vec<_> = parts.headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
-        assert_eq!(names, ["cookie", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"]);
+        assert_eq!(names, ["cookie", "host", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"]);
         assert_eq!(parts.uri, "/path?q=1");
     }
 
@@ -321,7 +339,7 @@ mod tests {
         let settings = HttpSettings { drops_invalid_headers: true, ..HttpSettings::default() };
         let count =
             |settings: &HttpSettings| sent_by(&given, "/", settings).expect("forwarded").headers.len();
-        assert_eq!((count(&HttpSettings::default()), count(&settings)), (5, 4));
+        assert_eq!((count(&HttpSettings::default()), count(&settings)), (6, 5));
     }
 
     #[test]
@@ -334,6 +352,8 @@ mod tests {
         };
         let own = traced(None);
         assert!(own.starts_with("Root=1-") && own.len() == "Root=1-".len() + 8 + 1 + 24, "{own}");
+        let again = traced(Some("Self=1-x;Root=1-a-b"));
+        assert!(again.matches("Self=").count() == 1 && !again.contains("1-x"), "{again}");
         let through = traced(Some("Root=1-a-b;Sampled=1"));
         assert!(through.starts_with("Self=1-") && through.ends_with(";Root=1-a-b;Sampled=1"), "{through}");
     }

@@ -11,9 +11,21 @@ pub(crate) const CONNECT: Duration = Duration::from_secs(3);
 
 /// The same for one that is reached by name: another one takes it sooner.
 pub(crate) const QUICK_CONNECT: Duration = Duration::from_secs(1);
-/// How soon it is noticed that the host of such a target is gone, while a request is under way: it is asked after this, and then so many times as
-/// often.
-pub(crate) const SILENCE: (u32, u32, u32) = (2, 1, 2);
+/// How long the host of such a target may be unreachable before its connections fail.
+pub(crate) const UNREACHABLE: Duration = Duration::from_secs(4);
+
+/// How often a connection with unacknowledged data is checked for that.
+pub(crate) const SOCKET_SAMPLE: Duration = Duration::from_millis(250);
+
+/// Header fields of an HTTP/1 message; with more, a request gets 431 and a response becomes 502. hyper reserves 64 bytes for each while it parses.
+pub(crate) const HEADERS: usize = 1_000;
+
+/// How often expired connections to a target are closed. They are never reused in between.
+pub(crate) const POOL_SWEEP: Duration = Duration::from_secs(1);
+
+/// The size of a pipe between two sockets, and how many empty pipes a thread keeps.
+pub(crate) const PIPE_BYTES: usize = 512 << 10;
+pub(crate) const SPARE_PIPES: usize = 4;
 
 /// What a connection may have unread, its headers among it.
 pub(crate) const HEAD_BYTES: usize = 64 << 10;
@@ -62,8 +74,11 @@ pub(crate) const ACCESS_LOG_BYTES: usize = 16 << 20;
 pub(crate) const ACCESS_LOG_BATCH_BYTES: usize = 512 << 10;
 pub(crate) const ACCESS_LOG_BATCH: usize = 5_000;
 
-/// How often a target that speaks HTTP/2 is asked whether it is still there, and how long it has to say so.
-pub(crate) const PING: Duration = Duration::from_secs(10);
+/// How long the host of a load balancer's HTTP/2 target may be unreachable before its connections fail.
+pub(crate) const UNREACHABLE_HTTP2: Duration = Duration::from_secs(20);
+
+/// What an HTTP/2 target may send ahead of the client, per stream.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 /// How long a client says nothing until its connection is kept without what reads requests.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);

@@ -1,6 +1,7 @@
 //! TLS on the way to targets. Whatever certificate one has will do, as with ELB: who it is follows from where it is.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use berth_proto::traffic::v1::Protocol;
@@ -8,7 +9,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -26,7 +27,8 @@ static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| [config(&[HT
 
 fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
     let provider = default_provider();
-    let anybody = Anybody(provider.signature_verification_algorithms.supported_schemes());
+    let mut anybody = Anybody(provider.signature_verification_algorithms.supported_schemes());
+    anybody.0.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     let builder =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider speaks them").dangerous();
@@ -36,8 +38,12 @@ fn config(spoken: &[&[u8]]) -> Arc<ClientConfig> {
 }
 
 /// Begins TLS on a connection to a target.
-pub(crate) async fn secure(stream: TcpStream, protocol: Protocol) -> io::Result<TlsStream<TcpStream>> {
-    let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
+pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    address: SocketAddr,
+    protocol: Protocol,
+) -> io::Result<TlsStream<S>> {
+    let name = ServerName::IpAddress(address.ip().into());
     let [http2, others] = &*CONFIGS;
     let config = if is_http2(protocol) { http2 } else { others };
     timeout(HANDSHAKE, TlsConnector::from(Arc::clone(config)).connect(name, stream)).await?

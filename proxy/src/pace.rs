@@ -1,8 +1,8 @@
 //! Whether something still happens: an exchange that is silent for too long is given up, however long it takes as a whole.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ pub(crate) struct Pace {
     began: Instant,
     last_ms: Arc<AtomicU64>,
     patience: Duration,
-    /// When it is over, however much happens.
-    end: Option<Instant>,
+    /// The response timeout, and when the request was complete, which starts it.
+    response: Option<(Duration, Arc<OnceLock<Instant>>)>,
 }
 
 /// The body of a request on its way to a target, which notes that it moves.
@@ -33,17 +33,27 @@ pub(crate) struct Watched {
 
 impl Pace {
     pub(crate) fn new(patience: Duration) -> Self {
-        Self { began: Instant::now(), last_ms: Arc::default(), patience, end: None }
+        Self { began: Instant::now(), last_ms: Arc::default(), patience, response: None }
     }
 
-    /// The same with a time for the whole.
+    /// Adds a timeout that runs from the end of the request to the end of the response.
     pub(crate) fn within(self, whole: Option<Duration>) -> Self {
-        Self { end: whole.map(|whole| self.began + whole), ..self }
+        Self { response: whole.map(|whole| (whole, Arc::default())), ..self }
     }
 
     /// The same without one.
     pub(crate) fn endless(&self) -> Self {
-        Self { end: None, ..self.clone() }
+        Self { response: None, ..self.clone() }
+    }
+
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        self.patience
+    }
+
+    fn end_request(&self) {
+        if let Some((_, start)) = &self.response {
+            start.get_or_init(Instant::now);
+        }
     }
 
     /// Something happened.
@@ -60,7 +70,9 @@ impl Pace {
     /// When it will have been silent for too long, if nothing happens.
     pub(crate) fn until(&self) -> Instant {
         let silent = self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed)) + self.patience;
-        self.end.map_or(silent, |end| silent.min(end))
+        let Some((timeout, start)) = &self.response else { return silent };
+        // An unfinished request may end at any moment, so the caller checks again after one timeout.
+        silent.min(start.get().copied().unwrap_or_else(Instant::now) + *timeout)
     }
 
     /// Waits for a result as long as something happens; nothing once it was silent for too long.
@@ -85,6 +97,9 @@ impl Pace {
 
 impl Watched {
     pub(crate) fn new(body: Incoming, pace: Pace, counted: Option<Arc<AtomicU64>>) -> Self {
+        if body.is_end_stream() {
+            pace.end_request();
+        }
         Self { body: Some(body), pace, counted }
     }
 
@@ -104,8 +119,11 @@ impl Body for Watched {
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let polled = Pin::new(body).poll_frame(context);
-        if polled.is_ready() {
+        if let Poll::Ready(frame) = &polled {
             self.pace.note();
+            if self.is_end_stream() || !matches!(frame, Some(Ok(frame)) if frame.is_data()) {
+                self.pace.end_request();
+            }
         }
         if let (Some(counted), Poll::Ready(Some(Ok(frame)))) = (&self.counted, &polled) {
             let bytes = frame.data_ref().map_or(0, Bytes::len);
@@ -144,6 +162,7 @@ mod tests {
         assert_eq!(pace.unless_idle(std::future::pending::<()>()).await, None);
         assert_eq!(began.elapsed().as_secs(), 10);
         let whole = Pace::new(Duration::from_secs(10)).within(Some(Duration::from_secs(15)));
+        whole.end_request();
         let moving = async {
             loop {
                 sleep(Duration::from_secs(4)).await;
@@ -151,5 +170,18 @@ mod tests {
             }
         };
         assert_eq!(whole.unless_idle::<()>(moving).await, None, "it moves, and takes too long");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_request_timeout_starts_when_the_upload_ends() {
+        let pace = Pace::new(Duration::from_secs(300)).within(Some(Duration::from_secs(15)));
+        let began = Instant::now();
+        let exchange = async {
+            sleep(Duration::from_secs(40)).await;
+            pace.end_request();
+            std::future::pending::<()>().await;
+        };
+        assert_eq!(pace.unless_idle(exchange).await, None);
+        assert_eq!(began.elapsed().as_secs(), 55);
     }
 }

@@ -21,8 +21,8 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tracing::{debug, warn};
 
-use crate::connection::watch;
-use crate::pace::Pace;
+use crate::keepalive::{Activity, Idle};
+use crate::socket::Socket;
 use crate::traffic::Traffic;
 use crate::{limits, relay};
 
@@ -67,12 +67,12 @@ impl Passage {
         host: Ipv4Addr,
         target: SocketAddr,
         patience: Duration,
-    ) -> io::Result<TlsStream<TcpStream>> {
+    ) -> io::Result<TlsStream<Socket>> {
         let keys = self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
         let port = u16::try_from(keys.told.port).map_err(io::Error::other)?;
         let stream = timeout(patience, TcpStream::connect((host, port))).await??;
         stream.set_nodelay(true)?;
-        watch(&stream)?;
+        let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
         let name = ServerName::try_from(keys.told.name).map_err(io::Error::other)?;
         let asked = async {
             let mut stream = TlsConnector::from(keys.client).connect(name, stream).await?;
@@ -89,7 +89,7 @@ impl Passage {
         let passed = async {
             let keys =
                 self.0.read().clone().ok_or_else(|| io::Error::other("this proxy has no certificate"))?;
-            watch(&stream)?;
+            let stream = Socket::new(stream, Some(limits::UNREACHABLE))?;
             let accepted = async {
                 let mut stream = TlsAcceptor::from(keys.server).accept(stream).await?;
                 let target = named(&mut stream).await?;
@@ -100,7 +100,7 @@ impl Passage {
             target.set_nodelay(true)?;
             client.write_u8(b'\n').await?;
             client.flush().await?;
-            relay::copy(client, target, &Pace::new(SILENCE)).await
+            relay::copy(client, Socket::new(target, None)?, Idle::new(SILENCE, Activity::Payload)).await
         };
         if let Err(error) = passed.await {
             debug!(%peer, %error, "a connection of another proxy ended");

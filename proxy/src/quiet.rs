@@ -4,39 +4,22 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 
-/// A client's end, in the clear or over TLS.
-pub(crate) trait End: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// What says that more has come.
-    fn socket(&self) -> &TcpStream;
-}
+use crate::escape::Escaper;
+use crate::socket::End;
 
 /// An end of which it is known whether everything that was written is on its way, and to which bytes can be given back.
 #[derive(Debug)]
 pub(crate) struct Known<E> {
     pub(crate) end: E,
     pub(crate) unread: Bytes,
+    /// Has already seen `unread`.
+    pub(crate) escaper: Escaper,
     pub(crate) is_flushed: Arc<AtomicBool>,
-}
-
-// === impl End ===
-
-impl End for TcpStream {
-    fn socket(&self) -> &TcpStream {
-        self
-    }
-}
-
-impl End for TlsStream<TcpStream> {
-    fn socket(&self) -> &TcpStream {
-        self.get_ref().0
-    }
 }
 
 // === impl Known ===
@@ -48,7 +31,13 @@ impl<E: End> AsyncRead for Known<E> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return Pin::new(&mut self.end).poll_read(context, buffer);
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut self.end).poll_read(context, buffer))?;
+            let Some(escaped) = self.escaper.feed(&buffer.filled()[before..]) else {
+                return Poll::Ready(Ok(()));
+            };
+            buffer.set_filled(before);
+            self.unread = escaped.into();
         }
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);

@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::header::{CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, USER_AGENT};
+use http::header::{HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, Response, Version};
 use rustls::{CipherSuite, ProtocolVersion, ServerConnection};
 use tokio::time::Instant;
 
-use crate::headers::{Origin, upgrade};
+use crate::headers::{Origin, is_grpc, upgrade};
 use crate::rule::{Action, Rule, host, without_port};
 use crate::target::Target;
 use crate::tls::Secure;
@@ -108,7 +108,7 @@ impl Record {
         let (scheme, path) = (origin.scheme(), head.uri.path_and_query().map_or("/", |path| path.as_str()));
         let version = if head.version == Version::HTTP_2 { "HTTP/2.0" } else { "HTTP/1.1" };
         let request = format!("{} {scheme}://{host}:{}{path} {version}", head.method, origin.port());
-        let is_grpc = text(&head.headers, &CONTENT_TYPE).starts_with("application/grpc");
+        let is_grpc = is_grpc(&head.headers);
         let kind = match (upgrade(&head.headers).is_some(), head.version == Version::HTTP_2) {
             (true, _) => {
                 if origin.is_secure {

@@ -7,39 +7,41 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_proto::traffic::v1::Protocol;
 use http::HeaderMap;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::client::TlsStream;
-use tokio_splice2::{SpliceBidiIo, SpliceIoCtx};
-use tokio_util::io::InspectReader;
 use tracing::debug;
 
-use crate::connection::watch;
 use crate::group::Group;
+use crate::keepalive::{Activity, Idle};
 use crate::pace::Pace;
+use crate::proxy_protocol::announcement;
 use crate::routes::Listener;
 use crate::rule::Action;
+use crate::socket::{End, Socket};
+use crate::splice::Direction;
 use crate::target::{Busy, Target, Way};
 use crate::traffic::Traffic;
 use crate::{limits, outward};
 
-/// How a connection begins that tells whose it is: this, version 2 and command PROXY, TCP over IPv4, and the length of what follows.
-/// Source: the PROXY protocol, section 2.2.
-const PROXY: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
-
 /// A connection to a target, in the clear or over TLS.
 enum Outward {
-    Plain(TcpStream),
-    Secure(Box<TlsStream<TcpStream>>),
+    Plain(Socket),
+    Secure(Box<TlsStream<Socket>>),
 }
+
+/// One side of a copy. It records activity, and leaves the socket accessible to the idle timeout.
+struct Side<'a, E>(&'a Mutex<E>, Pace);
 
 /// Passes a connection on until both ends have said all, or neither says anything for too long.
 pub(crate) async fn serve(
@@ -48,25 +50,26 @@ pub(crate) async fn serve(
     (at, peer): (SocketAddrV4, SocketAddr),
     (client, idle_timeout): (TcpStream, Duration),
 ) {
+    let activity = if listener.is_service_connect { Activity::Payload } else { Activity::Packets };
     let passed = async {
         let Some(secure) = &listener.tls else {
             if listener.is_secure {
                 return Err(io::Error::other("no certificate can be used"));
             }
             let (target, _busy) = connect(traffic, (at, peer)).await?;
-            let pace = Pace::new(idle_timeout);
+            let idle = Idle::new(idle_timeout, activity);
             return match target {
-                Outward::Plain(target) => splice(client, target, &pace).await,
-                Outward::Secure(target) => copy(client, target, &pace).await,
+                Outward::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
+                Outward::Secure(target) => copy(client, *target, idle).await,
             };
         };
         let accepting = TlsAcceptor::from(Arc::clone(&secure.config)).accept(client);
         let client = timeout(limits::HANDSHAKE, accepting).await??;
         let (target, _busy) = connect(traffic, (at, peer)).await?;
-        let pace = Pace::new(idle_timeout);
+        let idle = Idle::new(idle_timeout, activity);
         match target {
-            Outward::Plain(target) => copy(client, target, &pace).await,
-            Outward::Secure(target) => copy(client, target, &pace).await,
+            Outward::Plain(target) => copy(client, target, idle).await,
+            Outward::Secure(target) => copy(client, *target, idle).await,
         }
     };
     if let Err(error) = passed.await {
@@ -75,15 +78,15 @@ pub(crate) async fn serve(
 }
 
 /// Where one of both ends speaks TLS, the bytes come through here.
-pub(crate) async fn copy(
-    client: impl AsyncRead + AsyncWrite + Unpin,
-    target: impl AsyncRead + AsyncWrite + Unpin,
-    pace: &Pace,
-) -> io::Result<()> {
-    let mut client = InspectReader::new(client, |_| pace.note());
-    let mut target = InspectReader::new(target, |_| pace.note());
-    let copied = pace.unless_idle(copy_bidirectional(&mut client, &mut target)).await;
-    copied.transpose().map(drop)
+pub(crate) async fn copy(client: impl End, target: impl End, mut idle: Idle) -> io::Result<()> {
+    let (client, target) = (Mutex::new(client), Mutex::new(target));
+    let (mut one, mut other) = (Side(&client, idle.pace.clone()), Side(&target, idle.pace.clone()));
+    let mut copying = pin!(copy_bidirectional(&mut one, &mut other));
+    poll_fn(|context| match copying.as_mut().poll(context) {
+        Poll::Ready(result) => Poll::Ready(result.map(drop)),
+        Poll::Pending => idle.poll_expired(context, [client.lock().socket(), target.lock().socket()]).map(Ok),
+    })
+    .await
 }
 
 /// A connection to the target of a client, which is told of it where that is wanted.
@@ -104,7 +107,9 @@ async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> i
                 .map(|stream| Outward::Secure(Box::new(stream))),
             Way::Plain | Way::Secure => {
                 let connected = timeout(patience, TcpStream::connect(target.address)).await;
-                connected.map_err(io::Error::from).flatten().map(Outward::Plain)
+                let unreachable = target.judge.as_ref().map(|_| limits::UNREACHABLE);
+                let connected = connected.map_err(io::Error::from).flatten();
+                connected.and_then(|stream| Socket::new(stream, unreachable)).map(Outward::Plain)
             }
         };
         if let Some(judge) = &target.judge {
@@ -114,21 +119,21 @@ async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> i
             Ok(Outward::Plain(stream)) => stream,
             Ok(secure) => return Ok((secure, busy)),
             Err(_) => {
+                if let Some(group) = routes.groups.get(&target.group) {
+                    group.tally.unreachable();
+                }
                 tried.push(target.address);
                 continue;
             }
         };
-        if target.judge.is_some() {
-            watch(&stream)?;
-        }
-        stream.set_nodelay(true)?;
+        stream.stream.set_nodelay(true)?;
         if tells_client {
             stream.write_all(&announcement(peer, at.into())).await?;
         }
         if matches!(target.way, Way::Plain) {
             return Ok((Outward::Plain(stream), busy));
         }
-        match outward::secure(stream, Protocol::Tcp).await {
+        match outward::secure(stream, target.address, Protocol::Tcp).await {
             Ok(stream) => return Ok((Outward::Secure(Box::new(stream)), busy)),
             Err(_) => tried.push(target.address),
         }
@@ -150,32 +155,50 @@ pub(crate) fn choose(
     Some((Arc::clone(target), group.tells_client))
 }
 
-/// Whose a connection is, and where it came to. An address that is not of IPv4 is told as none.
-fn announcement(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
-    let octets = |address: SocketAddr| match address.ip().to_canonical() {
-        IpAddr::V4(address) => address.octets(),
-        IpAddr::V6(_) => [0; 4],
-    };
-    let mut text = PROXY.to_vec();
-    text.extend(octets(peer).into_iter().chain(octets(own)));
-    text.extend(peer.port().to_be_bytes().into_iter().chain(own.port().to_be_bytes()));
-    text
+async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::Result<()> {
+    let (mut there, mut back) = (Direction::default(), Direction::default());
+    let mut is_reversed = false;
+    poll_fn(|context| {
+        // A busy direction can use up the task's budget, so they take turns at going first.
+        is_reversed = !is_reversed;
+        let mut is_finished = true;
+        for is_back in [is_reversed, !is_reversed] {
+            let (direction, from, to) =
+                if is_back { (&mut back, &target, &mut client) } else { (&mut there, &client, &mut target) };
+            is_finished &= direction.poll_copy(context, from, to, &idle.pace)?.is_ready();
+        }
+        if is_finished {
+            return Poll::Ready(Ok(()));
+        }
+        idle.poll_expired(context, [&client.stream, &target.stream]).map(Ok)
+    })
+    .await
 }
 
-async fn splice(mut client: TcpStream, mut target: TcpStream, pace: &Pace) -> io::Result<()> {
-    let (there, back) = (SpliceIoCtx::prepare()?.into_io(), SpliceIoCtx::prepare()?.into_io());
-    let mut both = pin!(SpliceBidiIo { io_sl2sr: there, io_sr2sl: back });
-    let mut moved = 0;
-    let moving = poll_fn(|context| {
-        let ended = both.as_mut().poll_execute(context, Pin::new(&mut client), Pin::new(&mut target));
-        let now = both.io_sl2sr.has_read() + both.io_sr2sl.has_read();
-        if now != moved {
-            moved = now;
-            pace.note();
-        }
-        ended
-    });
-    pace.unless_idle(moving).await.unwrap_or(Ok(()))
+// === impl Side ===
+
+impl<E: End> AsyncRead for Side<'_, E> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.lock()).poll_read(context, buffer).map_ok(|()| self.1.note())
+    }
+}
+
+impl<E: End> AsyncWrite for Side<'_, E> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *self.0.lock()).poll_write(context, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.lock()).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.lock()).poll_shutdown(context)
+    }
 }
 
 // === impl Group ===
@@ -187,18 +210,5 @@ impl Group {
         fitting.max_by_key(|target| {
             digest(&SHA256, format!("{client} {}", target.address).as_bytes()).as_ref().to_vec()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_target_is_told_whose_a_connection_is() {
-        let address = |text: &str| text.parse().expect("an address");
-        let text = announcement(address("192.0.2.1:258"), address("10.0.0.1:80"));
-        assert_eq!(text[..12], *b"\r\n\r\n\0\r\nQUIT\n");
-        assert_eq!(text[12..], [0x21, 0x11, 0, 12, 192, 0, 2, 1, 10, 0, 0, 1, 1, 2, 0, 80]);
     }
 }

@@ -10,11 +10,12 @@ use http::request::Parts;
 use prost::Message as _;
 use wire::rule::Action as Told;
 
+use crate::answer::Fault;
 use crate::group::Group;
 use crate::guard::{Guard, KeySet};
 use crate::limits;
 use crate::pattern::Block;
-use crate::rule::{Action, Forward, Matcher, Rule};
+use crate::rule::{Action, Forward, Matcher, Rule, select};
 use crate::tally::Faults;
 use crate::tls::Secure;
 
@@ -62,6 +63,7 @@ pub(crate) struct Listener {
     pub(crate) faults: Arc<Faults>,
     /// Other proxies come here.
     pub(crate) is_passage: bool,
+    pub(crate) is_service_connect: bool,
 }
 
 /// Addresses that carriers and overlays use inside. Source: RFC 6598.
@@ -175,6 +177,7 @@ impl Routes {
             access_log: Some(told.access_log.as_str()).filter(|arn| !arn.is_empty()).map(Arc::from),
             faults,
             is_passage: told.is_passage,
+            is_service_connect: told.is_of_names,
         }
     }
 
@@ -209,8 +212,8 @@ impl Routes {
 
 impl Listener {
     /// What is done with a request: the first rule of which all conditions hold.
-    pub(crate) fn rule(&self, head: &Parts, peer: IpAddr) -> Option<&Rule> {
-        self.rules.iter().find(|rule| rule.matcher.fits(head, peer))
+    pub(crate) fn rule(&self, head: &mut Parts, peer: IpAddr) -> Result<&Rule, Fault> {
+        select(&self.rules, head, peer)
     }
 
     /// What is done where no condition is asked for.

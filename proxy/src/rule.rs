@@ -6,12 +6,14 @@ use std::sync::Arc;
 use berth_proto::traffic::v1 as wire;
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::uri::PathAndQuery;
+use http::uri::{PathAndQuery, Uri};
 use regex::bytes::Regex;
 use wire::Part;
 
+use crate::answer::Fault;
 use crate::group::Group;
 use crate::guard::Guard;
+use crate::path::{self, decode_unreserved};
 use crate::pattern::{Block, Case, Patterns, expression, replacement};
 
 /// See the module.
@@ -63,7 +65,8 @@ enum Test {
 
 /// The host that a request is for, as its client wrote it: that of the target comes before the header.
 pub(crate) fn host(head: &Parts) -> &[u8] {
-    let named = head.uri.authority().map(|authority| authority.as_str().as_bytes());
+    let named =
+        head.uri.authority().and_then(|authority| authority.as_str().rsplit('@').next()).map(str::as_bytes);
     named.or_else(|| head.headers.get(header::HOST).map(HeaderValue::as_bytes)).unwrap_or_default()
 }
 
@@ -72,6 +75,51 @@ pub(crate) fn without_port(host: &[u8]) -> &[u8] {
     let port = host.iter().rposition(|byte| *byte == b':');
     let is_port = |at: &usize| host[at + 1..].iter().all(u8::is_ascii_digit);
     port.filter(is_port).map_or(host, |at| &host[..at])
+}
+
+/// The first rule that matches a request's normalised path.
+///
+/// A target may read the path more loosely than the RFC does. If such a reading matches a rule that blocks or authenticates, that rule applies.
+pub(crate) fn select<'a>(rules: &'a [Rule], head: &mut Parts, peer: IpAddr) -> Result<&'a Rule, Fault> {
+    let first = |head: &Parts, path: &[u8]| rules.iter().position(|rule| rule.matcher.fits(head, path, peer));
+    let given = head.uri.path().as_bytes();
+    let tests_path = |rule: &Rule| rule.matcher.tests.iter().any(|test| matches!(test, Test::Path(_)));
+    if path::is_plain(given) || !rules.iter().any(tests_path) {
+        return first(head, given).map(|at| &rules[at]).ok_or(Fault::NoTarget);
+    }
+    let normal = path::normalise(given);
+    let strict = first(head, &normal.path).ok_or(Fault::NoTarget)?;
+    let mut chosen = &rules[strict];
+    for loose in path::loose_readings(&normal.path) {
+        // A later rule counts only if the path climbs out of the matched one: `/projects/a%2Fb` may well match a rule in that form alone.
+        let Some(at) = first(head, &loose.path).filter(|at| *at < strict || loose.had_dot_segments) else {
+            continue;
+        };
+        let other = &rules[at];
+        if !matches!(chosen.action, Action::Forward(_)) {
+            break;
+        }
+        match (&other.action, &other.guard, &chosen.guard) {
+            (Action::Forward(_), None, _) => {}
+            (Action::Forward(_), Some(one), Some(other)) if one.is_same(other) => {}
+            (Action::Forward(_), Some(_), Some(_)) => return Err(Fault::AmbiguousPath),
+            _ => chosen = other,
+        }
+    }
+    // Otherwise the path is forwarded as it was sent, which keeps signed URLs valid.
+    if normal.had_dot_segments || !chosen.matcher.url.is_empty() {
+        head.uri = with_path(&head.uri, normal.path).ok_or(Fault::AmbiguousPath)?;
+    }
+    Ok(chosen)
+}
+
+fn with_path(uri: &Uri, mut path: Vec<u8>) -> Option<Uri> {
+    if let Some(query) = uri.query() {
+        path.extend(b"?".iter().chain(query.as_bytes()));
+    }
+    let mut parts = uri.clone().into_parts();
+    parts.path_and_query = Some(PathAndQuery::try_from(path).ok()?);
+    Uri::from_parts(parts).ok()
 }
 
 // === impl Matcher ===
@@ -92,8 +140,8 @@ impl Matcher {
     }
 
     /// Whether all conditions hold for a request.
-    pub(crate) fn fits(&self, head: &Parts, peer: IpAddr) -> bool {
-        self.tests.iter().all(|test| test.holds(head, peer))
+    pub(crate) fn fits(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
+        self.tests.iter().all(|test| test.holds(head, path, peer))
     }
 
     /// Makes of a request what its target is to get. Nothing where that would be no request.
@@ -141,10 +189,14 @@ impl Test {
         }
     }
 
-    fn holds(&self, head: &Parts, peer: IpAddr) -> bool {
+    fn holds(&self, head: &Parts, path: &[u8], peer: IpAddr) -> bool {
         match self {
-            Self::Host(patterns) => patterns.fit(without_port(host(head))),
-            Self::Path(patterns) => patterns.fit(head.uri.path().as_bytes()),
+            Self::Host(patterns) => {
+                let name = without_port(host(head));
+                // A fully qualified name is the same host.
+                patterns.fit(name) || name.strip_suffix(b".").is_some_and(|name| patterns.fit(name))
+            }
+            Self::Path(patterns) => patterns.fit(path),
             Self::Header(name, patterns) => {
                 head.headers.get_all(name).iter().any(|value| patterns.fit(value.as_bytes()))
             }
@@ -152,7 +204,12 @@ impl Test {
             Self::Source(blocks) => blocks.iter().any(|block| block.has(peer)),
             Self::Query(pairs) => {
                 let query = head.uri.query().unwrap_or_default();
-                let mut said = query.split('&').filter(|said| !said.is_empty());
+                let decoded = decode_unreserved(query.as_bytes());
+                let decoded = str::from_utf8(&decoded).ok().filter(|decoded| *decoded != query);
+                let mut said = query
+                    .split('&')
+                    .chain(decoded.unwrap_or_default().split('&'))
+                    .filter(|said| !said.is_empty());
                 said.any(|said| {
                     let (key, value) = said.split_once('=').unwrap_or((said, ""));
                     pairs.iter().any(|(name, patterns)| match name {
@@ -215,7 +272,7 @@ mod tests {
         ];
         for (condition, expected) in rows {
             let rule = wire::Rule { conditions: vec![condition], ..wire::Rule::default() };
-            let fits = Matcher::new(&rule).fits(&head("/a/b?version=v1&foo=foo&flag"), peer);
+            let fits = Matcher::new(&rule).fits(&head("/a/b?version=v1&foo=foo&flag"), b"/a/b", peer);
             assert_eq!(fits, expected, "{rule:?}");
         }
     }

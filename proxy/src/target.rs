@@ -8,16 +8,15 @@ use std::time::Duration;
 
 use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1::{HealthCheck, TargetHealth, TargetReport};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::judge::Judge;
-use crate::limits;
 use crate::passage::Passage;
-use crate::threads::{PLACES, place};
+use crate::pool::Pool;
 
 /// See the module. As long as its table names it, or a request is under way.
 #[derive(Debug)]
@@ -33,8 +32,9 @@ pub(crate) struct Target {
     pub(crate) judge: Option<Judge>,
     requests: AtomicUsize,
     is_leaving: AtomicBool,
-    /// Connections that wait for a request, by the thread that has them.
-    idle: [Mutex<Vec<Connection>>; PLACES],
+    pub(crate) pool: Pool,
+    /// Whether health checks start with a PROXY protocol header.
+    pub(crate) expects_proxy_header: AtomicBool,
     /// Ends its health checks.
     pub(crate) scope: Shutdown,
     /// Rings when there is something to report.
@@ -87,7 +87,8 @@ impl Target {
             judge,
             requests: AtomicUsize::new(0),
             is_leaving: AtomicBool::new(false),
-            idle: Default::default(),
+            pool: Pool::default(),
+            expects_proxy_header: AtomicBool::new(false),
             scope,
             news,
         }
@@ -129,11 +130,6 @@ impl Target {
         self.scope.trigger();
     }
 
-    /// Closes the connections that wait for a request.
-    pub(crate) fn close_idle(&self) {
-        self.idle.iter().for_each(|idle| idle.lock().clear());
-    }
-
     pub(crate) fn has_left(&self) -> bool {
         self.is_leaving.load(Ordering::SeqCst)
     }
@@ -156,8 +152,9 @@ impl Target {
         &self,
         connections: &Shutdown,
         can_repeat: bool,
+        idle_timeout: Duration,
     ) -> io::Result<(Connection, bool)> {
-        while let Some(mut kept) = self.take_idle() {
+        while let Some(mut kept) = self.pool.take() {
             if !can_repeat {
                 yield_now().await;
             }
@@ -174,27 +171,17 @@ impl Target {
         }
         let made = made?;
         if let Some(same) = made.shared() {
-            self.keep(same);
+            self.keep(same, idle_timeout);
         }
         Ok((made, false))
     }
 
-    /// One that waits for a request; one that takes several stays for the others.
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.idle[place()].lock();
-        let taken = idle.pop()?;
-        idle.extend(taken.shared().filter(|same| !same.is_closed()));
-        Some(taken)
-    }
-
     /// Keeps a connection whose answer was read to its end.
-    pub(crate) fn keep(&self, connection: Connection) {
-        let mut idle = self.idle[place()].lock();
+    pub(crate) fn keep(&self, connection: Connection, idle_timeout: Duration) {
+        self.pool.put(connection, idle_timeout);
         // Its scope ends when it leaves, and with the process.
-        let is_over = self.scope.token().is_cancelled();
-        let is_there = matches!(connection, Connection::Many(_)) && !idle.is_empty();
-        if idle.len() < limits::IDLE_CONNECTIONS && !connection.is_closed() && !is_over && !is_there {
-            idle.push(connection);
+        if self.scope.token().is_cancelled() {
+            self.pool.clear();
         }
     }
 }

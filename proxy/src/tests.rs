@@ -20,8 +20,12 @@ mod datagram;
 mod early;
 mod framing;
 mod grpc;
+mod http2;
 mod passage;
 mod quiet;
+mod requests;
+mod rules;
+mod tcp;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const GROUP: &str = "group";
@@ -41,6 +45,11 @@ type Behaviour = fn(&str) -> Option<(String, bool)>;
 
 impl Server {
     fn start(behaviour: Behaviour) -> Self {
+        Self::raw(move |stream, requests| serve(stream, behaviour, requests))
+    }
+
+    /// A server that runs a function for each connection.
+    fn raw(serve: impl Fn(TcpStream, &AtomicUsize) + Copy + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let server = Self {
             address: listener.local_addr().expect("bound"),
@@ -52,7 +61,7 @@ impl Server {
             for stream in listener.incoming().flatten() {
                 let (counted, closed) = (Arc::clone(&counted), Arc::clone(&closed));
                 std::thread::spawn(move || {
-                    serve(stream, behaviour, &counted);
+                    serve(stream, &counted);
                     closed.fetch_add(1, Ordering::SeqCst);
                 });
             }
@@ -160,6 +169,26 @@ async fn ask(port: u16, requests: &'static [&'static str]) -> Vec<String> {
         answers.collect()
     };
     tokio::task::spawn_blocking(asking).await.expect("no panic")
+}
+
+/// Sends one request on a new connection. It blocks, so the test needs a multi-threaded runtime.
+fn send(port: u16, request: &str) -> String {
+    let mut stream = connect(port);
+    stream.write_all(request.as_bytes()).expect("sent");
+    read(&mut stream).unwrap_or_default()
+}
+
+fn connect(port: u16) -> TcpStream {
+    let stream = TcpStream::connect(("127.0.0.1", port)).expect("the port is open");
+    stream.set_read_timeout(Some(PATIENCE * 3)).expect("set");
+    stream
+}
+
+/// A table whose target gets no health checks, as with Service Connect.
+fn unchecked(port: u16, server: &Server) -> wire::Table {
+    let mut table = table(port, &[server]);
+    table.target_groups[0].health_check = None;
+    table
 }
 
 const GET: &str = "GET /a HTTP/1.1\r\nHost: shop\r\n\r\n";

@@ -16,6 +16,7 @@ use tracing::warn;
 /// What clients that speak HTTP/2 ask for.
 pub(crate) const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
+const HTTP10: &[u8] = b"http/1.0";
 
 /// The TLS of a listener. It is costly to make, knows sessions, and stays the same over tables.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Secure {
             .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
         // Whoever speaks something else names that, and would be refused where there is a choice without it.
         if speaks_http {
-            let spoken = [HTTP2, HTTP1].into_iter().skip(usize::from(!told.has_http2));
+            let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
             config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();
         }
         if let Ok(ticketer) = Ticketer::new() {

@@ -94,6 +94,7 @@ impl Traffic {
                 match known.get(&key).copied().filter(is_same) {
                     Some(same) => {
                         known.remove(&key);
+                        same.expects_proxy_header.store(group.tells_client, Ordering::Relaxed);
                         Arc::clone(same)
                     }
                     None => {
@@ -102,7 +103,7 @@ impl Traffic {
                             None if group.is_secure => Way::Secure,
                             None => Way::Plain,
                         };
-                        self.begin(&group.arn, address, (check.clone(), way), &table.cookie_key)
+                        self.begin(group, address, (check.clone(), way), &table.cookie_key)
                     }
                 }
             });
@@ -225,23 +226,25 @@ impl Traffic {
 
     fn begin(
         &self,
-        group: &str,
+        group: &wire::TargetGroup,
         address: SocketAddr,
         check: (wire::HealthCheck, Way),
         key: &[u8],
     ) -> Arc<Target> {
         let (scope, news) = (self.0.shutdown.child(), Arc::clone(&self.0.news));
-        let cookie = cookie::text(key, &[group, &address.to_string()]);
-        let target = Arc::new(Target::new(group, address, check, cookie, scope, news));
+        let cookie = cookie::text(key, &[&group.arn, &address.to_string()]);
+        let target = Arc::new(Target::new(&group.arn, address, check, cookie, scope, news));
+        target.expects_proxy_header.store(group.tells_client, Ordering::Relaxed);
         let is_asked = target.judge.is_none();
         let (checked, token) = (Arc::clone(&target), target.scope.token().clone());
         target.scope.spawn("health checks", OnError::Log, async move {
-            if is_asked {
-                token.run_until_cancelled_owned(health::watch(Arc::clone(&checked))).await;
-            } else {
-                token.cancelled().await;
-            }
-            checked.close_idle();
+            let checking = async {
+                if is_asked {
+                    health::watch(Arc::clone(&checked)).await;
+                }
+            };
+            token.run_until_cancelled(async { tokio::join!(checking, checked.pool.sweep()) }).await;
+            checked.pool.clear();
             Ok::<(), std::convert::Infallible>(())
         });
         target

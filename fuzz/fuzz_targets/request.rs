@@ -1,0 +1,10 @@
+//! Any request path, and any bytes on a client's HTTP/1 connection.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| {
+    let Some((read_size, rest)) = bytes.split_first() else { return };
+    berth_proxy::fuzz::path(rest);
+    berth_proxy::fuzz::request_stream(rest, *read_size);
+});

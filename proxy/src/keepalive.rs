@@ -1,0 +1,69 @@
+//! The idle timeout of a relayed TCP connection. On a network load balancer, TCP keepalive packets from either side restart it, as in AWS.
+//!
+//! The kernel answers those packets itself, so they show only in the socket's count of received segments.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::pace::Pace;
+use crate::socket::Statistics;
+
+/// What restarts the timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// Data only: for Service Connect, where the proxy sends keepalives of its own.
+    Payload,
+    /// Any received packet.
+    Packets,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Idle {
+    pub(crate) pace: Pace,
+    activity: Activity,
+    interval: Duration,
+    timer: Pin<Box<Sleep>>,
+    segments: [u32; 2],
+}
+
+/// Samples per timeout. An idle connection closes at most one sample late.
+const SAMPLES: u32 = 16;
+
+// === impl Idle ===
+
+impl Idle {
+    pub(crate) fn new(timeout: Duration, activity: Activity) -> Self {
+        let interval = timeout / SAMPLES;
+        Self {
+            pace: Pace::new(timeout),
+            activity,
+            interval,
+            timer: Box::pin(sleep(interval)),
+            segments: [0; 2],
+        }
+    }
+
+    /// Ready when the connection between these sockets has timed out.
+    pub(crate) fn poll_expired(&mut self, context: &mut Context<'_>, sockets: [&TcpStream; 2]) -> Poll<()> {
+        loop {
+            ready!(self.timer.as_mut().poll(context));
+            if self.activity == Activity::Packets {
+                let segments =
+                    sockets.map(|socket| Statistics::of(socket).map_or(0, |it| it.segments_received));
+                if std::mem::replace(&mut self.segments, segments) != segments {
+                    self.pace.note();
+                }
+            }
+            let (now, until) = (Instant::now(), self.pace.until());
+            if until <= now {
+                return Poll::Ready(());
+            }
+            self.timer.as_mut().reset(until.min(now + self.interval));
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Version 2 of the PROXY protocol, which tells a target the client's address. Source: the PROXY protocol, section 2.2.
+
+use std::net::{IpAddr, SocketAddr};
+
+/// The whole header of the proxy's own connections, such as health checks: command LOCAL and no addresses.
+pub(crate) const LOCAL: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x20\x00\x00\x00";
+
+/// The signature, command PROXY, TCP over IPv4, and the length of the addresses.
+const PROXY: &[u8; 16] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c";
+
+/// Whose a connection is, and where it came to. An address that is not of IPv4 is told as none.
+pub(crate) fn announcement(peer: SocketAddr, own: SocketAddr) -> Vec<u8> {
+    let octets = |address: SocketAddr| match address.ip().to_canonical() {
+        IpAddr::V4(address) => address.octets(),
+        IpAddr::V6(_) => [0; 4],
+    };
+    let mut text = PROXY.to_vec();
+    text.extend(octets(peer).into_iter().chain(octets(own)));
+    text.extend(peer.port().to_be_bytes().into_iter().chain(own.port().to_be_bytes()));
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_told_whose_a_connection_is() {
+        let address = |text: &str| text.parse().expect("an address");
+        let text = announcement(address("192.0.2.1:258"), address("10.0.0.1:80"));
+        assert_eq!(text[..12], *b"\r\n\r\n\0\r\nQUIT\n");
+        assert_eq!(text[12..], [0x21, 0x11, 0, 12, 192, 0, 2, 1, 10, 0, 0, 1, 1, 2, 0, 80]);
+    }
+}

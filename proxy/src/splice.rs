@@ -1,0 +1,114 @@
+//! Copies bytes between two sockets inside the kernel, with splice(2).
+//!
+//! A connection holds a pipe only while bytes are in it, so an idle connection needs no descriptors besides its two sockets.
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
+use tokio::io::{AsyncWrite as _, Interest};
+
+use crate::limits::{PIPE_BYTES, SPARE_PIPES};
+use crate::pace::Pace;
+use crate::socket::Socket;
+
+/// One direction of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Direction {
+    /// A pipe and the number of bytes in it.
+    pending: Option<(Pipe, usize)>,
+    is_finished: bool,
+}
+
+#[derive(Debug)]
+struct Pipe {
+    reader: OwnedFd,
+    writer: OwnedFd,
+}
+
+thread_local! {
+    /// Empty pipes only: bytes left in one would reach another client.
+    static SPARE: RefCell<Vec<Pipe>> = const { RefCell::new(Vec::new()) };
+}
+
+// === impl Direction ===
+
+impl Direction {
+    /// Ready once `from` has closed its side and all its bytes have been written.
+    pub(crate) fn poll_copy(
+        &mut self,
+        context: &mut Context<'_>,
+        from: &Socket,
+        to: &mut Socket,
+        pace: &Pace,
+    ) -> Poll<io::Result<()>> {
+        to.check_peer(context)?;
+        while !self.is_finished {
+            let step = if self.pending.is_some() {
+                to.before_write(context)?;
+                ready!(to.stream.poll_write_ready(context))?;
+                self.drain(to)
+            } else {
+                ready!(from.stream.poll_read_ready(context))?;
+                self.fill(from)
+            };
+            match step {
+                Ok(0) => {
+                    ready!(Pin::new(&mut *to).poll_shutdown(context))?;
+                    self.is_finished = true;
+                }
+                Ok(_) => pace.note(),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn fill(&mut self, from: &Socket) -> io::Result<usize> {
+        let pipe = Pipe::acquire()?;
+        let read = || Ok(splice(&from.stream, None, &pipe.writer, None, PIPE_BYTES, SpliceFlags::NONBLOCK)?);
+        let result = from.stream.try_io(Interest::READABLE, read);
+        match result {
+            Ok(length @ 1..) => self.pending = Some((pipe, length)),
+            Ok(0) | Err(_) => pipe.release(),
+        }
+        result
+    }
+
+    fn drain(&mut self, to: &Socket) -> io::Result<usize> {
+        let Some((pipe, left)) = &mut self.pending else { return Err(io::ErrorKind::WouldBlock.into()) };
+        let write = || Ok(splice(&pipe.reader, None, &to.stream, None, *left, SpliceFlags::NONBLOCK)?);
+        let written = to.stream.try_io(Interest::WRITABLE, write)?;
+        *left -= written;
+        if let Some((pipe, _)) = self.pending.take_if(|(_, left)| *left == 0) {
+            pipe.release();
+        }
+        Ok(written)
+    }
+}
+
+// === impl Pipe ===
+
+impl Pipe {
+    fn acquire() -> io::Result<Self> {
+        if let Some(pipe) = SPARE.with_borrow_mut(Vec::pop) {
+            return Ok(pipe);
+        }
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        // Above the user's quota the pipe keeps its default size, which only costs more calls.
+        let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
+        Ok(Self { reader, writer })
+    }
+
+    fn release(self) {
+        SPARE.with_borrow_mut(|spare| {
+            if spare.len() < SPARE_PIPES {
+                spare.push(self);
+            }
+        });
+    }
+}
