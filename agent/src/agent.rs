@@ -28,6 +28,7 @@ use crate::engine::{self, Engine};
 use crate::fault::{self, Faults};
 use crate::file_system::FileSystems;
 use crate::firelens;
+use crate::health::Health;
 use crate::inventory::{Declared, Inventory};
 use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
@@ -125,6 +126,8 @@ pub struct Agent {
     pub instance_id: String,
     /// Talks to its engine.
     pub engine: engine::Handle,
+    /// The results of its health checks.
+    pub health: Arc<Health>,
 }
 
 /// Starts an agent: it adopts what runs, and from then on keeps a session. It waits for the runtime as long as it
@@ -174,7 +177,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         if let Err(reason) = tried {
             tracing::warn!(
                 reason,
-                "tasks of Fargate get no sandbox on this host, though its engine has the runtime for it"
+                "tasks of Fargate get no sandbox on this host, though its engine has the runtime for it; check that runsc is from February 2025 or later"
             );
             host.capabilities.retain(|one| one != SANDBOX);
         }
@@ -248,6 +251,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             pauses: pauses.clone(),
             network: network.clone(),
             faults: faults.clone(),
+            files: files.clone(),
             clock: clock.clone(),
         };
         let server = answers::Server::run(opened, parts, shutdown.child());
@@ -257,6 +261,10 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             faults.run(engine, token).await;
             Ok::<(), std::convert::Infallible>(())
         });
+    }
+    let health = Arc::<Health>::default();
+    if !runtime.is_simulated() {
+        health.start(runtime.clone(), pauses.clone(), options.deployment.clone(), shutdown);
     }
     let usage = Arc::<Usage>::default();
     let watcher = Watcher::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone());
@@ -302,10 +310,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         entropy,
         metrics,
         presence,
+        health: health.clone(),
         shutdown: shutdown.clone(),
     });
     shutdown.spawn("session", OnError::Shutdown, session.run());
-    Ok(Agent { instance_id, engine: handle })
+    Ok(Agent { instance_id, engine: handle, health })
 }
 
 fn engine_options(options: &Options, inventory: &Inventory) -> engine::Options {

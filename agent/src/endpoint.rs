@@ -17,13 +17,18 @@ use crate::secret_file;
 
 mod address;
 mod admission;
+pub(crate) mod credentials;
 mod id;
 mod redirect;
+pub(crate) mod standby;
 
 pub(crate) use address::{ADDRESS, NAMES_PORT, has_names, is_served};
 use address::{Interface, PORT};
 use id::Ids;
 use redirect::Redirect;
+
+/// Holds [`Remembered`].
+const FILE: &str = "endpoint.json";
 
 /// What an instance with an endpoint can do for tasks.
 pub const CAPABILITIES: [&str; 2] =
@@ -57,6 +62,8 @@ pub(crate) struct Place {
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Remembered {
     key_hex: String,
+    #[serde(default)]
+    instance_id: String,
     port: u16,
 }
 
@@ -72,7 +79,7 @@ pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Op
 }
 
 async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Opened, String> {
-    let path = dir.join("endpoint.json");
+    let path = dir.join(FILE);
     let known = recall(&path);
     let interface = Interface::add(instance_id).await?;
     let listen = address::listen(known.as_ref().map(|known| known.port));
@@ -85,7 +92,7 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Op
     };
     let key_hex = known.map_or_else(|| id::new_key(entropy), |known| known.key_hex);
     let ids = Ids::new(&key_hex);
-    let remembered = Remembered { key_hex, port };
+    let remembered = Remembered { key_hex, instance_id: instance_id.to_owned(), port };
     let text = serde_json::to_vec(&remembered).expect("a text and a number are JSON");
     secret_file::write(&path, &text).map_err(|error| format!("write the endpoint's key: {error}"))?;
     let redirect = redirect_to(port).await;
@@ -99,6 +106,7 @@ async fn redirect_to(port: u16) -> Option<Redirect> {
     if port != PORT {
         return None;
     }
+    standby::switch(false).await;
     match Redirect::add(port).await {
         Ok(redirect) => Some(redirect),
         Err(error) => {
@@ -115,6 +123,7 @@ fn recall(path: &Path) -> Option<Remembered> {
 /// Takes away what agents that are not there any more left of their endpoints.
 pub(crate) async fn remove_left() -> Result<(), String> {
     redirect::remove().await;
+    standby::switch(false).await;
     admission::remove_left().await;
     address::remove_left().await
 }
@@ -132,11 +141,19 @@ impl Place {
         tokio::join!(self.interface.keep(), redirect, admission::keep(self.port));
     }
 
+    /// Sends new connections to the standby, before the agent stops listening.
+    pub(crate) async fn hand_over(&self) {
+        if self.redirect.is_some() {
+            standby::switch(true).await;
+        }
+    }
+
     /// Gives it back.
     pub(crate) async fn remove(self) {
         admission::remove(self.port).await;
         if self.redirect.is_some() {
             redirect::remove().await;
+            standby::switch(false).await;
         }
         self.interface.remove().await;
     }

@@ -50,6 +50,7 @@ mod handle;
 mod operation;
 mod pause;
 mod ports;
+mod restore;
 mod resync;
 
 pub use handle::{Active, Engine, Handle, Known, Located};
@@ -128,6 +129,8 @@ struct Loop {
     dirty: BTreeSet<String>,
     is_recording: bool,
     resync: resync::State,
+    /// See `Welcome.stale_reports`: those of tasks that are not known here.
+    stale_reports: BTreeMap<String, u64>,
     operations: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
@@ -160,6 +163,7 @@ impl Loop {
             dirty: BTreeSet::new(),
             is_recording: false,
             resync: resync::State::default(),
+            stale_reports: BTreeMap::new(),
             operations: FuturesUnordered::new(),
         }
     }
@@ -202,6 +206,7 @@ impl Loop {
             Message::Follow(set) => self.follow(&set),
             Message::Confirm(confirmation) => self.confirm(confirmation),
             Message::Acknowledge(reports) => self.acknowledge(reports),
+            Message::Supersede(versions) => self.supersede(versions),
             Message::Snapshot(reply) => {
                 // Whoever asked may be gone.
                 let _ = reply.send(self.tasks.values().map(Task::report).collect());
@@ -236,23 +241,6 @@ impl Loop {
             self.add(desired);
         }
         self.offer_candidates();
-    }
-
-    /// Orphans go on until a controller confirms, for this very generation, that they are to stop.
-    fn offer_candidates(&mut self) {
-        let orphans = self
-            .tasks
-            .values()
-            .filter(|task| task.standing() == Standing::Orphan && !task.is_finished() && !task.is_stopping());
-        let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();
-        if !orphans.is_empty() {
-            tracing::info!(
-                tasks = orphans.len(),
-                generation = self.generation,
-                "running tasks are not on the manifest"
-            );
-        }
-        self.outbox.offer(self.generation, orphans);
     }
 
     fn confirm(&mut self, confirmation: wire::StopConfirmation) {
@@ -293,6 +281,7 @@ impl Loop {
     fn add(&mut self, desired: Arc<DesiredTask>) {
         let id = desired.id.clone();
         self.tasks.insert(id.clone(), Task::new(desired, self.clock.unix_ms()));
+        self.end_if_forgotten(&id);
         self.advance(&id);
     }
 

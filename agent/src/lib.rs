@@ -23,6 +23,7 @@ use berth_process::net::{self, Connector, Listen as _};
 use berth_process::ops::{self, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
+use berth_process::watchdog::Watchdog;
 use prometheus_client::registry::Registry;
 use tracing::info;
 
@@ -35,12 +36,14 @@ pub mod conduit;
 pub mod config;
 pub mod controllers;
 pub mod definition;
+mod detour;
 pub mod disk;
 pub mod endpoint;
 pub mod engine;
 mod fault;
 pub mod file_system;
 pub mod firelens;
+pub mod health;
 pub mod inventory;
 pub mod ledger;
 pub mod limits;
@@ -88,18 +91,23 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let presence = Presence::new(config.sim_count, readiness.clone());
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
     let ops_address = listen.local_addr().context("read the address of the operator's port")?;
-    let scope = shutdown.clone();
+    let (scope, ready, watchdog) = (shutdown.clone(), readiness.clone(), Watchdog::start(&shutdown));
     shutdown.spawn(
         "ops",
         OnError::Shutdown,
-        async move { ops::serve(listen, registry, readiness, &scope).await },
+        async move { ops::serve(listen, registry, ready, &scope).await },
     );
     let start = start_all(&config, &identity, &metrics, &presence, &shutdown);
-    let instances = tokio::select! {
+    let agents = tokio::select! {
         () = shutdown.wait_for_signal() => None,
-        instances = start => Some(instances?),
+        agents = start => Some(agents?),
     };
-    if let Some(instances) = instances {
+    if let Some(agents) = agents {
+        // Only a simulation has more than one.
+        if let Some(agent) = agents.first() {
+            add_probes(agent.clone(), &readiness, &watchdog);
+        }
+        let instances: Vec<String> = agents.into_iter().map(|agent| agent.instance_id).collect();
         if let Some(path) = &config.ready_file {
             write_ready_file(path, &ops_address.to_string(), &instances)?;
         }
@@ -122,13 +130,26 @@ pub async fn leave_host() -> Result<(), String> {
     fault::remove_all().await
 }
 
+/// `/readyz` follows the health checks. The watchdog needs progress of the session loop and of the task loop.
+fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
+    let health = agent.health.clone();
+    readiness.try_with(move || Box::pin(std::future::ready(health.readiness())));
+    watchdog.require(move || {
+        let agent = agent.clone();
+        Box::pin(async move {
+            agent.health.progress().await;
+            agent.engine.active().await;
+        })
+    });
+}
+
 async fn start_all(
     config: &Config,
     identity: &AgentIdentity,
     metrics: &Arc<Metrics>,
     presence: &Arc<Presence>,
     shutdown: &Shutdown,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Vec<agent::Agent>> {
     let (clock, entropy) = (Clock::system(), Entropy::system());
     let connector = Connector::tcp(Some(identity.ca_pem.clone()));
     let key = &identity.agent_key;
@@ -155,7 +176,7 @@ async fn start_all(
             metrics: metrics.clone(),
             presence: presence.clone(),
         };
-        instances.push(agent::start(setup, shutdown).await.context("start the agent")?.instance_id);
+        instances.push(agent::start(setup, shutdown).await.context("start the agent")?);
     }
     Ok(instances)
 }

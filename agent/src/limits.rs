@@ -121,6 +121,16 @@ pub const PULL_UNPACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub const STOP_GRACE: Duration = Duration::from_secs(60);
 /// How long the runtime may take to answer a question.
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the runtime may fail its health check before the host is impaired. Longer than a restart of Docker.
+pub const RUNTIME_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the health check includes `docker info`. It finds more deadlocks than a list, but Docker runs programs for it.
+pub const RUNTIME_DESCRIBE_PERIOD: Duration = Duration::from_secs(15);
+/// How long a call to the runtime may be overdue before a test container is started.
+pub const RUNTIME_STALL: Duration = Duration::from_secs(20);
+/// How long the proxy may be unresponsive or absent before the host is impaired. Longer than its restart.
+pub const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Service Connect connections that are relayed while the host has no working proxy; more wait.
+pub const RELAYED_CONNECTIONS: usize = 8_192;
 /// How long a controller may take to answer a hello.
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long reports wait for an acknowledgement before they are sent again.

@@ -32,6 +32,7 @@ mod answer;
 mod door;
 pub mod process;
 mod redirect;
+mod relay;
 mod serve;
 mod table;
 mod upstream;
@@ -206,4 +207,5 @@ pub(crate) async fn remove() {
         sleep(PACE).await;
     }
     redirect::remove().await;
+    relay::remove().await;
 }

@@ -220,6 +220,28 @@ impl Pauses {
         self.of_tasks.lock().contains_key(task_id)
     }
 
+    /// Starts and removes a container that does nothing, to test the runtime. False if the runtime did not respond.
+    pub(crate) async fn try_container(&self) -> bool {
+        let launch = Launch {
+            name: format!("berth-health-check-{}", self.instance_id.get(..12).unwrap_or(&self.instance_id)),
+            labels: BTreeMap::from([(label::CONTAINER_INSTANCE.to_owned(), self.instance_id.clone())]),
+            definition: ecs::ContainerDefinition {
+                image: Some(image::NAME.to_owned()),
+                ..Default::default()
+            },
+            network_mode: ecs::NetworkMode::None,
+            ..Launch::default()
+        };
+        let trial = async {
+            self.bring_image().await.map_err(runtime::Error::Unavailable)?;
+            let runtime_id = self.runtime.create(&launch).await?;
+            self.runtime.start(&runtime_id).await?;
+            self.runtime.stop(&runtime_id, Some(Duration::ZERO)).await?;
+            self.runtime.remove(&runtime_id).await
+        };
+        !matches!(trial.await, Err(runtime::Error::Unavailable(_)))
+    }
+
     async fn bring_image(&self) -> Result<(), String> {
         let told = |error: runtime::Error| error.to_string();
         if self.runtime.image(image::NAME).await.map_err(told)?.is_some() {

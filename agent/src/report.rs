@@ -45,8 +45,9 @@ impl Outbox {
     }
 
     /// Offers tasks to be stopped, instead of those that were offered before.
-    pub fn offer(&self, generation: u64, task_ids: Vec<String>) {
-        let candidates = (!task_ids.is_empty()).then_some(wire::StopCandidates { generation, task_ids });
+    pub fn offer(&self, generation: u64, task_ids: Vec<String>, services: BTreeMap<String, String>) {
+        let candidates =
+            (!task_ids.is_empty()).then_some(wire::StopCandidates { generation, task_ids, services });
         self.state.lock().candidates = candidates;
         self.changed.notify_one();
     }
@@ -197,7 +198,7 @@ mod tests {
             let _ = outbox.next_message();
         }
         assert_eq!(next(&outbox), None);
-        outbox.offer(7, vec!["orphan".to_owned()]);
+        outbox.offer(7, vec!["orphan".to_owned()], BTreeMap::new());
         assert!(matches!(outbox.next_message(), Some(wire::agent_message::Message::StopCandidates(_))));
         outbox.acknowledge(1);
         assert!(next(&outbox).is_some());

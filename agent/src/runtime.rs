@@ -346,6 +346,14 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     fn is_simulated(&self) -> bool {
         false
     }
+    /// A cheap request that reads the runtime's table of containers. A deadlocked Docker still responds to a ping.
+    async fn probe(&self) -> Result<(), Error> {
+        self.list().await.map(drop)
+    }
+    /// Whether a create, start or stop is overdue and no container has started since.
+    fn is_stalled(&self) -> bool {
+        false
+    }
     /// The host and what its runtime can do.
     async fn host(&self) -> Result<Host, Error>;
     /// The image, when it is on the host.

@@ -27,6 +27,7 @@ use crate::channels::{Channels, Client};
 use crate::conduit::Conduits;
 use crate::controllers::Controllers;
 use crate::engine::Handle;
+use crate::health::Health;
 use crate::inventory::Inventory;
 use crate::ledger::{self, Ledger};
 use crate::limits;
@@ -91,6 +92,8 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     /// Whether there is a session, for whoever operates the agent.
     pub presence: Arc<Presence>,
+    /// The results of the health checks.
+    pub health: Arc<Health>,
     /// Where log streams are spawned.
     pub shutdown: Shutdown,
 }
@@ -179,6 +182,7 @@ impl Session {
     /// One session, from hello to end. `Ok` is the shutdown.
     async fn hold(&mut self, controller: &str, token: &CancellationToken) -> Result<(), Error> {
         self.parts.metrics.session_attempted();
+        self.parts.health.note_progress();
         let client = self.client(controller);
         let (sender, receiver) = mpsc::channel::<Box<wire::AgentMessage>>(limits::OUTBOUND);
         let outbound = ReceiverStream::new(receiver).map(|message| *message);
@@ -204,6 +208,7 @@ impl Session {
             None => return Err(Error::Ended),
         };
         self.backoff.reset();
+        self.parts.engine.supersede(welcome.stale_reports.clone()).await;
         tracing::info!(
             controller,
             controller_id = welcome.controller_id,

@@ -55,6 +55,12 @@ impl TaskFiles {
         Ok(path)
     }
 
+    /// Atomically writes a file of a task that only the agent reads.
+    pub(crate) fn write_private(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<()> {
+        make_folder(&self.folder.join(task_id))?;
+        crate::secret_file::write(&self.path(task_id, name), content)
+    }
+
     /// Makes a folder that a container of the task may write to.
     ///
     /// # Errors

@@ -71,3 +71,6 @@ export const room = instance => {
   return { cpu: of('CPU'), memory: of('MEMORY'), reservedCpu: reserved('CPU'), reservedMemory: reserved('MEMORY') };
 };
 export const zoneOf = instance => instance.attributes?.find(one => one.name === 'ecs.availability-zone')?.value || '–';
+
+// Why a host is IMPAIRED; empty if no check gives a reason.
+export const faultsOf = host => (host.healthStatus?.details || []).map(check => check.statusReason).filter(Boolean).join('; ');

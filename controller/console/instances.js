@@ -1,7 +1,7 @@
 // Container instances: how full each host is, by zone, and what runs there.
 
 import { html } from './view.js';
-import { clusters, instances, load, room, zoneOf } from './cluster.js';
+import { clusters, faultsOf, instances, load, room, zoneOf } from './cluster.js';
 import { Drain } from './actions.js';
 import { Commands, Loaded, Meter, OFTEN_MS, Status, amount, berth, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
@@ -44,7 +44,7 @@ export function Instances({ query }) {
         empty="No agent has registered." detail=${row => html`<${OnHost} host=${row} />`} columns=${[
           { name: 'Instance', cell: row => html`<span title=${row.ec2InstanceId}>${brief(row.containerInstanceArn)}</span>` },
           { name: 'Zone', by: row => row.zone, cell: row => row.zone },
-          { name: 'State', by: state, cell: row => html`<${Status} of=${state(row)} />` },
+          { name: 'State', by: state, cell: row => html`<${Status} of=${state(row)} /> ${faultsOf(row)}` },
           { name: 'Tasks', number: true, by: row => row.running.length, cell: row => row.running.length },
           { name: 'CPU', bar: true, by: row => row.reservedCpu / row.cpu, cell: row => html`
             <${Meter} name="CPU" unit="cpu" used=${row.usedCpu} reserved=${row.reservedCpu} of=${row.cpu} /> ${amount(row.reservedCpu, 'cpu')} of ${amount(row.cpu, 'cpu')}` },

@@ -2,7 +2,7 @@
 
 import { html } from './view.js';
 import { call } from './api.js';
-import { alike, clusters, exitCodes, instances, isFailure, rollout, serviceOf, services, tasks, trouble, whyStopped, zoneOf } from './cluster.js';
+import { alike, clusters, exitCodes, faultsOf, instances, isFailure, rollout, serviceOf, services, tasks, trouble, whyStopped, zoneOf } from './cluster.js';
 import { Age, Loaded, OFTEN_MS, Status, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 import { Explain } from './explain.js';
@@ -46,7 +46,7 @@ function problems({ services, hosts, controllers, alarms, pending }) {
   const ofHosts = hosts.filter(host => !host.agentConnected || host.healthStatus?.overallStatus === 'IMPAIRED').map(host => ({
     id: host.containerInstanceArn, state: host.agentConnected ? 'IMPAIRED' : 'disconnected', kind: 'Instance', name: brief(host.containerInstanceArn),
     cluster: clusterOf(host.containerInstanceArn), href: to('instances', { open: brief(host.containerInstanceArn) }),
-    what: `${count(host.runningTasksCount || 0, 'task')} on it`, why: `zone ${zoneOf(host)}`,
+    what: `${count(host.runningTasksCount || 0, 'task')} on it`, why: faultsOf(host) || `zone ${zoneOf(host)}`,
   }));
   const ofControllers = controllers.filter(one => !one.reachable).map(one => ({
     id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'does not answer',

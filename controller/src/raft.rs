@@ -63,6 +63,7 @@ mod memory;
 mod metrics;
 mod network;
 mod peers;
+mod progress;
 mod proposal;
 mod read_index;
 mod salvage;

@@ -6,6 +6,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_model::change::Change;
@@ -47,6 +48,7 @@ mod network;
 mod prefetch;
 pub mod registry;
 mod reports;
+mod restore;
 pub mod usage;
 
 use conduits::Conduits;
@@ -77,6 +79,8 @@ pub struct Sessions {
     names: Arc<watch::Sender<names::All>>,
     usage: Questions,
     samples: Samples,
+    /// Whether reports to the leader keep failing. No session is accepted meanwhile.
+    is_cut_off: Arc<AtomicBool>,
     shutdown: Shutdown,
 }
 
@@ -104,6 +108,7 @@ impl Sessions {
             addressing,
             fleet,
             names,
+            is_cut_off: Arc::default(),
             shutdown,
         }
     }
@@ -222,7 +227,7 @@ impl Sessions {
                 "this controller holds {SESSIONS} sessions; try another"
             )));
         }
-        if self.consensus.leadership().borrow().leader.is_none() {
+        if self.consensus.leadership().borrow().leader.is_none() || self.is_cut_off.load(Ordering::Relaxed) {
             return Err(Status::unavailable("this controller knows no leader; try another"));
         }
         let hello = first_message(&mut inbound).await?;

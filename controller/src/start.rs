@@ -14,6 +14,7 @@ use berth_process::net::{self, Connector, Listen, Web};
 use berth_process::ops::{Metrics, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::tls;
+use berth_process::watchdog::Watchdog;
 use berth_proto::agent::v1::agents_server::AgentsServer;
 use berth_proto::traffic::v1::proxies_server::ProxiesServer;
 use prometheus_client::registry::Registry;
@@ -148,6 +149,7 @@ pub async fn run<L: Listen>(
     // From the first moment: a controller that does not take part says why.
     let (readiness, served_metrics) = (Readiness::new(), Metrics::default());
     serve_ops(ops_listen, served_metrics.clone(), readiness.clone(), &shutdown);
+    let (watchdog, directory) = (Watchdog::start(&shutdown), storage.directory().map(Path::to_owned));
     let archive = wiring::open_archive(&storage, config, &entropy, &shutdown)?;
     let metrics = MetricStore::open(storage.directory());
     let setup = Setup {
@@ -163,6 +165,8 @@ pub async fn run<L: Listen>(
         shutdown: shutdown.clone(),
     };
     let consensus = Consensus::start(setup).await?;
+    let watched = consensus.clone();
+    watchdog.require(move || Box::pin(watched.clone().shows_progress(directory.clone())));
     let mut registry = Registry::default();
     consensus.register_metrics(&mut registry);
     let aws_listen =

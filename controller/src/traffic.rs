@@ -11,6 +11,7 @@ use berth_model::acm::seal_of;
 use berth_model::container_instance::ContainerInstance;
 use berth_model::elb::older::understood;
 use berth_model::elb::table::table;
+use berth_model::handover;
 use berth_model::id::{Region, Revision};
 use berth_model::key::Role;
 use berth_model::state::View;
@@ -48,6 +49,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Changes within this time become one table.
 const PACE: Duration = Duration::from_millis(50);
 
+/// How often a session checks whether a handover has timed out.
+const HANDOVER_POLL: Duration = Duration::from_millis(500);
+
 /// The longest that a proxy which is being restarted may ask to be waited for.
 const RESTART: Duration = Duration::from_secs(10);
 
@@ -81,7 +85,7 @@ struct Known {
 type Sent = (Arc<pb::Table>, Vec<String>, String);
 
 /// The table of each region that proxies are in, and of which revision and with which keys it is: all sessions of a region share one.
-type Made = BTreeMap<Option<Region>, ((Revision, u64), Arc<pb::Table>)>;
+type Made = BTreeMap<Option<Region>, ((Revision, u64, Option<i64>), Arc<pb::Table>)>;
 
 type Tables = Pin<Box<dyn Stream<Item = Result<pb::Table, Status>> + Send>>;
 
@@ -119,13 +123,17 @@ impl Proxies {
     /// What the proxies of a region serve.
     fn table(&self, view: &View, region: Option<&Region>) -> Arc<pb::Table> {
         let mut tables = self.tables.lock();
-        let version = (view.revision(), *self.key_sets.versions().borrow());
+        // During a handover the table also depends on the time.
+        let now = self.consensus.now();
+        let second = handover::is_possible(view, now).then(|| now.unix_ms() / 1_000);
+        let version = (view.revision(), *self.key_sets.versions().borrow(), second);
         if let Some((_, known)) = tables.get(&region.cloned()).filter(|(of, _)| *of == version) {
             return Arc::clone(known);
         }
         let here = view.in_region(region);
         let beat_ms = if here.elb().addresses().next().is_some() { beats::INTERVAL_MS } else { 0 };
         let mut made = pb::Table { cookie_key: self.cookie_key.to_vec(), beat_ms, ..table(&here) };
+        made.handovers = handover::target_groups(&here, now);
         for certificate in &mut made.certificates {
             let found = here.certificate(&certificate.arn);
             let key = found.and_then(|it| self.sealing_key.unseal(&seal_of(&it.id), &it.sealed_key));
@@ -181,6 +189,7 @@ impl Proxies {
             };
             let zone = here.instances().find(is_it).map(|instance| instance.zone().to_owned());
             let now = (self.table(&view, region.as_ref()), held, zone.unwrap_or_default());
+            let has_handovers = !now.0.handovers.is_empty();
             if sent.as_ref() != Some(&now) {
                 let table = pb::Table { addresses: now.1.clone(), zone: now.2.clone(), ..(*now.0).clone() };
                 let mut table = understood(table, level, has_keys);
@@ -200,6 +209,8 @@ impl Proxies {
                     changed = views.changed() => changed,
                     // As above.
                     changed = keys.changed() => changed,
+                    // Cancel-safe: it only wakes the loop.
+                    () = sleep(HANDOVER_POLL), if has_handovers => Ok(()),
                 }
             };
             tokio::pin!(changed);

@@ -148,7 +148,10 @@ pub(crate) async fn instances(
         let request = DescribeContainerInstancesRequest {
             cluster: session.cluster(),
             container_instances: ids.to_vec(),
-            include: vec![berth_proto::ecs::v1::ContainerInstanceField::Tags.into()],
+            include: vec![
+                berth_proto::ecs::v1::ContainerInstanceField::Tags.into(),
+                berth_proto::ecs::v1::ContainerInstanceField::ContainerInstanceHealth.into(),
+            ],
         };
         let page = session.client.call(request).await?;
         all.container_instances.extend(page.container_instances);

@@ -103,6 +103,7 @@ impl Tone {
             | "REGISTERING"
             | "DEREGISTERING" => Self::Busy,
             "UNHEALTHY"
+            | "IMPAIRED"
             | "FAILED"
             | "ROLLBACK_SUCCESSFUL"
             | "ROLLBACK_FAILED"

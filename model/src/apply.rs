@@ -145,6 +145,7 @@ impl Context<'_> {
             Command::MoveSecretStage(change) => secret::move_stage(self, change),
             Command::NoteTask(note) => task::note(self, note),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
+            Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
             Command::PutRole(role) => iam::put_role(self, role),
             Command::DeleteRole(name) => iam::delete_role(self, name),
             Command::PutIdentityProvider(provider) => iam::put_provider(self, provider),

@@ -196,6 +196,8 @@ pub enum Command {
     RaiseLevel(u32),
     /// The agent of an instance ended in order: its tasks run on, and it gets no others until it is back.
     EndAgent(InstanceId),
+    /// Records the result of an agent's health checks.
+    SetInstanceHealth(InstanceId, crate::instance_health::Checks),
     /// Makes a role, or replaces it by its next generation.
     PutRole(Box<Role>),
     /// Takes a role out.

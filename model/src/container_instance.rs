@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::attribute::{AVAILABILITY_ZONE, Attributes};
 use crate::id::{ClusterName, InstanceId, Revision};
+use crate::instance_health::Health;
 use crate::network;
 use crate::resource::{Capacity, Requirements};
 use crate::time::Timestamp;
@@ -59,6 +60,9 @@ pub struct ContainerInstance {
     /// Since when its agent has been away, having ended in order. Its tasks run on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_ended_at: Option<Timestamp>,
+    /// Observation: the state of its container runtime and its proxy.
+    #[serde(default, skip_serializing_if = "Health::is_initial")]
+    pub health: Health,
 }
 
 /// How an instance is drained.
@@ -127,6 +131,6 @@ impl ContainerInstance {
 
     /// Whether the placer may use it.
     pub fn takes_tasks(&self) -> bool {
-        self.status == InstanceStatus::Active && self.has_agent()
+        self.status == InstanceStatus::Active && self.has_agent() && self.health.checks.impairment().is_none()
     }
 }

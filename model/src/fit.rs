@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::attribute::{CPU_ARCHITECTURE, Expression, expression};
 use crate::container_instance::{ContainerInstance, InstanceStatus};
 use crate::id::{InstanceId, ServiceName};
+use crate::instance_health::Impairment;
 use crate::limits::TASKS_PER_INSTANCE;
 use crate::placement::Constraint;
 use crate::resource::{Requirements, Shortage, fits};
@@ -29,6 +30,8 @@ pub enum Reason {
     NotActive(InstanceStatus),
     /// It was declared lost, or its agent ended.
     Disconnected,
+    /// Its container runtime or its proxy hangs.
+    Impaired(Impairment),
     /// It lacks an attribute that the task definition requires.
     Attribute(String),
     /// An expression does not hold for it.
@@ -174,6 +177,8 @@ impl<'a> Conditions<'a> {
         }
         if !instance.has_agent() {
             refuse(Reason::Disconnected)?;
+        } else if let Some(impairment) = instance.health.checks.impairment() {
+            refuse(Reason::Impaired(impairment))?;
         }
         for name in self.attributes.iter().filter(|name| !instance.has_attribute(name)) {
             refuse(Reason::Attribute(name.clone()))?;
@@ -217,6 +222,7 @@ impl Reason {
             Self::Missing
             | Self::NotActive(_)
             | Self::Disconnected
+            | Self::Impaired(_)
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::DistinctInstance

@@ -14,7 +14,7 @@ use crate::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 11;
+pub const KNOWN: u32 = 12;
 
 // === impl State ===
 
@@ -68,6 +68,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::EndAgent(_) => 1,
+            Self::SetInstanceHealth(..) => 12,
             Self::PutRole(_)
             | Self::DeleteRole(_)
             | Self::PutIdentityProvider(_)

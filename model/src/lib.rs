@@ -36,8 +36,10 @@ pub mod fit;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod gateway;
+pub mod handover;
 pub mod iam;
 pub mod id;
+pub mod instance_health;
 pub mod interruption;
 pub mod key;
 pub mod level;

@@ -62,6 +62,9 @@ pub struct State {
     /// What every controller understands.
     #[serde(default)]
     pub(crate) level: u32,
+    /// When the cluster was last restored from a backup or recovered from one controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_at: Option<crate::time::Timestamp>,
     /// What stands in ARNs.
     pub(crate) scope: Scope,
     pub(crate) keys: OrdMap<String, AccessKey>,
@@ -346,6 +349,14 @@ impl State {
     /// Whether the instance of a task answers, or is only silent for a short while.
     pub fn is_reachable(&self, task: &Task) -> bool {
         self.instance(task.instance).is_some_and(|instance| instance.connected)
+    }
+
+    /// Whether a deployment waits for this task to stop. It does not wait for a lost instance or a hung runtime.
+    pub fn awaits_stop(&self, task: &Task) -> bool {
+        let is_stopping = task.desired == crate::task::DesiredStatus::Stopped;
+        self.instance(task.instance).is_some_and(|instance| {
+            instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
+        })
     }
 
     /// Things that are over, and since when.

@@ -42,6 +42,28 @@ impl Kept {
             .ok()
     }
 
+    /// Adds the previous targets to the groups that are being handed over after a restore.
+    pub(crate) fn carry_over(&self, mut table: Table) -> Table {
+        if table.handovers.is_empty() {
+            return table;
+        }
+        let previous = self.load().unwrap_or_default().target_groups;
+        for group in &mut table.target_groups {
+            let Some(handover) = table.handovers.get(&group.arn) else { continue };
+            let same = previous.iter().find(|old| old.arn == group.arn && old.is_secure == group.is_secure);
+            let Some(old) = same.filter(|old| !old.targets.is_empty()) else { continue };
+            group
+                .targets
+                .retain(|target| !handover.restored.contains(target) && !old.targets.contains(target));
+            group
+                .targets
+                .extend(old.targets.iter().filter(|target| !handover.stopping.contains(target)).cloned());
+            group.zones.extend(old.zones.clone());
+            group.hosts.extend(old.hosts.clone());
+        }
+        table
+    }
+
     /// Written beside and renamed. What cannot be written is served all the same.
     pub(crate) fn store(&self, table: &Table) {
         let beside = self.0.with_extension("tmp");

@@ -46,6 +46,7 @@ mod keepalive;
 mod kept;
 mod limits;
 mod listen;
+mod liveness;
 mod outward;
 mod pace;
 mod passage;
@@ -93,6 +94,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let _sign = presence::sign(&identity.cluster_id, config.region.as_deref());
     let threads = Threads::start().context("start the threads that serve clients")?;
     let traffic = Traffic::new(shutdown.child(), threads, Sockets::from_environment());
+    liveness::start(&traffic, identity.cluster_id.clone(), config.region.clone(), &shutdown);
     let kept = Kept::new(&config.data_dir).with_context(|| format!("use {}", config.data_dir.display()))?;
     if let Some(table) = kept.load() {
         traffic.serve(&table);

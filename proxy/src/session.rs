@@ -93,6 +93,7 @@ impl Session {
                         if !had_table {
                             info!(controller, "a controller says what to serve");
                         }
+                        let table = self.kept.carry_over(table);
                         had_table = true;
                         self.traffic.set_told(true);
                         self.traffic.serve(&table);

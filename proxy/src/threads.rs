@@ -44,6 +44,14 @@ impl Threads {
         Ok(Self { handles: (0..count).map(start).collect::<io::Result<_>>()?, turn: AtomicUsize::new(0) })
     }
 
+    /// Completes once every thread has run a task.
+    pub(crate) async fn ping(&self) {
+        for handle in &self.handles {
+            // An empty task cannot fail.
+            let _ = handle.spawn(async {}).await;
+        }
+    }
+
     /// Makes the next one that on which is spawned, for as long as the guard is there. Without any, it is spawned where it is asked for.
     pub(crate) fn next(&self) -> Option<EnterGuard<'_>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);

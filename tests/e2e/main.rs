@@ -22,6 +22,7 @@ mod format_1;
 mod hooks;
 mod hosts;
 mod images;
+mod impaired;
 mod inside;
 mod log_collector;
 mod log_drivers;

@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt as _;
 use anyhow::{Result, ensure};
 use berth_tests::harness::engine::Container;
 use berth_tests::harness::fleet::{Fleet, Member};
-use berth_tests::harness::require_docker;
 use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_docker, require_hosts};
 
 use super::{LATER, SOON, deploy};
 
@@ -84,6 +84,52 @@ async fn a_damaged_log_is_not_served_and_the_others_fill_it_again() {
     fleet.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_request() {
+    if !require_hosts() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    fleet.allow("the cluster begins again with");
+    let client = fleet.build_client("e2e/names/ask.c").unwrap();
+    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    fleet.meet_in("shop").await.unwrap();
+    fleet.register_named("api", berth_proto::ecs::v1::NetworkMode::Bridge).await.unwrap();
+    fleet.create_named("api", 1, None).await.unwrap();
+    deploy(&fleet, "client", 1).await;
+    let caller = fleet.running("client", 1).await.unwrap().remove(0);
+    let mut seen = Vec::new();
+    let mut next_task = async |fleet: &Fleet| {
+        let arn = until("a new task is the only one, at the recorded port", LATER, async || {
+            let task = fleet.running("api", 1).await?.remove(0);
+            ensure!(!seen.contains(&task.task_arn) && fleet.containers(0)?.len() == 2);
+            berth_tests::harness::http::get(fleet.endpoint(&task)?, "/").await?;
+            Ok(task.task_arn)
+        })
+        .await;
+        seen.push(arn);
+    };
+    next_task(&fleet).await;
+    let file = fleet.scratch("backup").display().to_string();
+    fleet.berth(&["backup", "save", &file]).await.unwrap();
+    fleet.register_named("api", berth_proto::ecs::v1::NetworkMode::Bridge).await.unwrap();
+    fleet.deploy_newest("api").await.unwrap();
+    next_task(&fleet).await;
+
+    let asking = fleet.keep_asking(&caller, &client, "api").unwrap();
+    for _ in 0..2 {
+        fleet.kill(Member::Controller(0));
+        fleet.lose_disk(Member::Controller(0));
+        fleet.start_with(Member::Controller(0), &["--restore", &file]).await;
+        next_task(&fleet).await;
+    }
+    let (asked, errors) = asking.finish().unwrap();
+    assert!(asked.times > 0 && asked.failures == 0, "{asked:?} {errors}");
+    drop(proxy);
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
 /// The service runs, in the containers that it had.
 async fn is_as_before(fleet: &Fleet, before: &[Container]) {
     until("the service is as it was", LATER, async || fleet.running("web", before.len()).await.map(drop))
@@ -92,7 +138,7 @@ async fn is_as_before(fleet: &Fleet, before: &[Container]) {
     assert!(before.iter().all(|container| after.contains(container)), "no container was touched");
 }
 
-async fn voters(fleet: &Fleet, count: usize) -> Result<()> {
+pub(super) async fn voters(fleet: &Fleet, count: usize) -> Result<()> {
     let controllers = fleet.api().controllers().await?;
     let voters = controllers.iter().filter(|controller| controller.voter && controller.reachable).count();
     ensure!(

@@ -12,13 +12,14 @@ use serde_json::json;
 use super::json;
 use super::server::Server;
 use crate::controllers::request;
+use crate::endpoint::credentials::{load, save, show};
 use crate::limits::TASKS_PER_INSTANCE;
 use crate::task::unix_ms;
 
 /// Clients ask again a quarter of an hour before the end, and want something then that lasts.
 const FRESH_MS: i64 = 60 * 60 * 1_000;
 
-/// Credentials by task. In memory only.
+/// Credentials by task.
 #[derive(Default)]
 pub(super) struct Credentials(Mutex<HashMap<String, Arc<wire::GetTaskCredentialsResponse>>>);
 
@@ -59,16 +60,30 @@ impl Server {
             refusal(StatusCode::BAD_REQUEST, "InvalidIdInRequest", text)
         };
         let Some(task_id) = self.endpoint.credentials(id) else { return unknown() };
-        let Some(task) = self.parts.engine.task(task_id).await else { return unknown() };
-        if task.is_finished {
+        let is_over = match self.parts.engine.task(task_id).await {
+            Some(task) => task.is_finished,
+            // During a shutdown the engine ends before this server does.
+            None => self.parts.engine.active().await.is_some(),
+        };
+        if is_over {
             return unknown();
         }
-        let now_ms = self.parts.clock.unix_ms();
+        let (now_ms, files) = (self.parts.clock.unix_ms(), self.parts.files.as_deref());
+        if self.credentials.kept(task_id, now_ms).is_none()
+            && let Some(saved) = files.and_then(|files| load(files, task_id, now_ms))
+        {
+            self.credentials.keep(task_id, Arc::new(saved), now_ms);
+        }
         if let Some(kept) = self.credentials.kept(task_id, now_ms + FRESH_MS) {
             return show(&kept);
         }
         match self.ask_for_credentials(task_id).await {
             Ok(made) => {
+                if let Some(files) = files {
+                    // One writer at a time.
+                    let _writing = self.credentials.0.lock();
+                    save(files, task_id, &made);
+                }
                 let made = Arc::new(made);
                 self.credentials.keep(task_id, Arc::clone(&made), now_ms);
                 show(&made)
@@ -93,17 +108,4 @@ impl Server {
         let answer = client.get_task_credentials(request(question)).await;
         answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }
-}
-
-fn show(credentials: &wire::GetTaskCredentialsResponse) -> Response {
-    json::answer(
-        StatusCode::OK,
-        json!({
-            "RoleArn": credentials.role_arn,
-            "AccessKeyId": credentials.access_key_id,
-            "SecretAccessKey": credentials.secret_access_key,
-            "Token": credentials.session_token,
-            "Expiration": json::time(credentials.expiration.as_ref().map(unix_ms)),
-        }),
-    )
 }

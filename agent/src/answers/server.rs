@@ -25,6 +25,7 @@ use crate::fault::Faults;
 use crate::network::Network;
 use crate::pause::Pauses;
 use crate::runtime::{Listed, Runtime, Status};
+use crate::task_files::TaskFiles;
 
 /// How long the runtime may take to say what it has, when the agent ends.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -47,6 +48,8 @@ pub(crate) struct Parts {
     pub(crate) network: Option<Arc<Network>>,
     /// Has their networks misbehave.
     pub(crate) faults: Arc<Faults>,
+    /// Where credentials are saved, if the host has a place for them.
+    pub(crate) files: Option<Arc<TaskFiles>>,
     /// The present.
     pub(crate) clock: Clock,
 }
@@ -83,11 +86,20 @@ impl Server {
             throttle: Throttle::default(),
         });
         let routes = Routes::from(router(server));
+        let serving = Shutdown::new();
+        let keep = async {
+            shutdown.token().run_until_cancelled(place.keep()).await;
+            place.hand_over().await;
+            serving.trigger();
+            std::future::pending().await
+        };
         // Cancel-safe: looking never ends, and what it looks after is taken away below.
         let served = tokio::select! {
-            served = net::serve_as(Protocol::Http1, routes, listen, None, &shutdown) => served,
-            () = place.keep() => Ok(()),
+            served = net::serve_as(Protocol::Http1, routes, listen, None, &serving) => served,
+            () = keep => Ok(()),
         };
+        // Requests that take longer are cut off.
+        let _ = serving.drain(PATIENCE).await;
         // Those that go on need it still: to ask for names.
         if !has_containers(&*runtime).await {
             place.remove().await;
@@ -106,7 +118,8 @@ impl Server {
 async fn has_containers(runtime: &dyn Runtime) -> bool {
     let listed = tokio::time::timeout(PATIENCE, runtime.list()).await;
     let runs = |one: &Listed| one.status == Status::Running;
-    matches!(listed, Ok(Ok(listed)) if listed.iter().any(runs))
+    // Containers keep running while their runtime hangs.
+    listed.is_err() || matches!(listed, Ok(Ok(listed)) if listed.iter().any(runs))
 }
 
 fn router(server: Arc<Server>) -> Router {

@@ -1,6 +1,6 @@
 //! The way to talk to an engine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use berth_process::shutdown::{OnError, Shutdown};
@@ -59,6 +59,7 @@ pub(super) enum Message {
     Follow(Arc<Set>),
     Confirm(wire::StopConfirmation),
     Acknowledge(Vec<(String, u64)>),
+    Supersede(BTreeMap<String, u64>),
     Snapshot(oneshot::Sender<Vec<wire::TaskReport>>),
     Active(oneshot::Sender<Active>),
     Task(String, oneshot::Sender<Option<Known>>),
@@ -112,6 +113,11 @@ impl Handle {
     /// Notes which versions of which tasks a controller has.
     pub async fn acknowledge(&self, reports: Vec<(String, u64)>) {
         self.send(Message::Acknowledge(reports)).await;
+    }
+
+    /// Replaces the controllers' outdated records of these tasks, which have these report versions.
+    pub async fn supersede(&self, versions: BTreeMap<String, u64>) {
+        self.send(Message::Supersede(versions)).await;
     }
 
     /// Every task as it is.

@@ -64,7 +64,7 @@ pub(super) fn answer(
     };
     let Some(entry) = entry else { return said(nothing(&message, Rcode::NOERROR, (domain, zone))) };
     // Whoever takes part in Service Connect is reached over the proxy of this host, as long as there is one.
-    let through = entry.endpoint.filter(|_| has_proxy).map(Instance::standing);
+    let through = entry.endpoint.filter(|_| has_proxy || entry.needs_relay()).map(Instance::standing);
     let told = through.as_ref().map_or_else(|| chosen(&entry, chance), |one| vec![one]);
     if entry.is_shared && told.is_empty() {
         return Reply::Elsewhere;
@@ -75,8 +75,7 @@ pub(super) fn answer(
             None => said(nothing(&message, Rcode::NOERROR, (domain, zone))),
         };
     }
-    let said_of = message.opt().map(|opt| usize::from(opt.udp_payload_size().min(MOST_BYTES)));
-    let limit = limit.unwrap_or_else(|| said_of.unwrap_or(LEAST_BYTES).max(LEAST_BYTES));
+    let limit = limit.unwrap_or_else(|| datagram_bytes(&message));
     match records(&message, asked.qtype(), (&name, &entry, &told), limit) {
         Ok(Some(answer)) => Reply::Said(answer),
         Ok(None) => said(nothing(&message, Rcode::NOERROR, (domain, zone))),
@@ -102,10 +101,14 @@ pub(super) fn joined(question: &[u8], alias: (&str, u32), found: Option<&[u8]>) 
     let join = || -> Option<Vec<u8>> {
         let asked = message.sole_question().ok()?;
         let (name, ttl_s) = (alias.0.parse::<Name<Vec<u8>>>().ok()?, alias.1);
-        let mut builder = begin(&message, Rcode::NOERROR).ok()?;
+        // The outcome is that of the last name in the chain. Source: RFC 6604, section 3.
+        let found =
+            if asked.qtype() == Rtype::CNAME { None } else { Some(Message::from_octets(found?).ok()?) };
+        let mut builder =
+            begin(&message, found.as_ref().map_or(Rcode::NOERROR, |found| found.header().rcode())).ok()?;
         builder.push((asked.qname(), Ttl::from_secs(ttl_s), Cname::new(name))).ok()?;
-        let found = found.and_then(|found| Message::from_octets(found).ok());
-        if let Some(found) = found.filter(|_| asked.qtype() != Rtype::CNAME) {
+        if let Some(found) = found {
+            builder.header_mut().set_tc(found.header().tc());
             let records = found.answer().ok()?.limit_to::<AllRecordData<_, _>>();
             for record in records.filter_map(Result::ok) {
                 builder.push(record).ok()?;
@@ -114,6 +117,22 @@ pub(super) fn joined(question: &[u8], alias: (&str, u32), found: Option<&[u8]>) 
         Some(finish(&message, builder.additional()))
     };
     join().or_else(|| error(&message, Rcode::SERVFAIL).ok()).unwrap_or_default()
+}
+
+/// The response itself, or a truncated one that makes the client retry over TCP.
+pub(super) fn fit_datagram(question: &[u8], response: Vec<u8>) -> Option<Vec<u8>> {
+    let message = Message::from_octets(question).ok()?;
+    if response.len() <= datagram_bytes(&message) {
+        return Some(response);
+    }
+    let mut builder = begin(&message, Rcode::NOERROR).ok()?;
+    builder.header_mut().set_tc(true);
+    Some(finish(&message, builder.additional()))
+}
+
+/// The largest response that the client accepts over UDP.
+fn datagram_bytes(message: &Message<&[u8]>) -> usize {
+    message.opt().map_or(0, |opt| usize::from(opt.udp_payload_size().min(MOST_BYTES))).max(LEAST_BYTES)
 }
 
 /// That nobody could be asked.
@@ -126,7 +145,7 @@ fn said(answer: Result<Vec<u8>, PushError>) -> Reply {
 }
 
 /// Those that are told this time: the healthy ones, or all where none is.
-fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
+pub(super) fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
     let any_well = entry.instances.iter().any(|instance| !instance.is_ill);
     let mut found: Vec<&Instance> =
         entry.instances.iter().filter(|instance| !instance.is_ill || !any_well).collect();

@@ -22,6 +22,7 @@ fn table() -> Table {
         ttls_s: kinds.iter().map(|kind| ((*kind).to_owned(), 5)).collect::<BTreeMap<_, _>>(),
         instances: (1..=20).map(instance).collect(),
         endpoint: String::new(),
+        relay: None,
     };
     Table::new(&wire::Names {
         is_whole: true,

@@ -1,6 +1,5 @@
 //! The process that answers for names.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
 use std::net::{SocketAddrV4, TcpListener, UdpSocket};
@@ -8,27 +7,21 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_process::entropy::Entropy;
-use berth_process::presence;
 use berth_proto::agent::v1 as wire;
 use berth_proto::rpc::Portable as _;
 use tokio::net::UnixListener;
 
 use super::serve::{Resolver, Sockets};
-use super::{door, redirect};
-use crate::endpoint::{ADDRESS, NAMES_PORT};
+use super::{door, redirect, relay};
+use crate::endpoint::{ADDRESS, NAMES_PORT, standby};
 
 /// The first argument of the agent's program, when it is to be this.
 pub const COMMAND: &str = "names";
 /// How often it is looked whether somebody still needs this.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
-
-/// How often it is looked whether this host has a proxy, and how many looks it may be missed in.
-const PROXY_PERIOD: Duration = Duration::from_millis(500);
-const LOOKS_FOR_PROXY: u32 = 6;
 
 /// Where the table is kept.
 pub(super) fn path(folder: &Path) -> PathBuf {
@@ -81,17 +74,29 @@ async fn answer(folder: &Path, deployment: &str) -> io::Result<()> {
         never = redirect::keep(NAMES_PORT) => match never {},
         () = end_of_address() => {
             redirect::remove().await;
+            remove_detours().await;
             Ok(())
         }
         // The rules are those of whoever comes next.
-        () = end_of_folder(folder) => Ok(()),
-        never = watch_proxy(&resolver, deployment) => match never {},
+        () = end_of_folder(folder) => {
+            remove_detours().await;
+            Ok(())
+        }
+        never = relay::watch_proxy(&resolver, deployment) => match never {},
+        never = relay::serve(&resolver) => match never {},
+        never = standby::run(folder) => match never {},
         successor = follow(&door, &resolver) => {
             door::hand_over(successor, &sockets.datagrams, &sockets.connections)?;
             resolver.finish().await;
             Ok(())
         }
     }
+}
+
+/// Removes the rules that lead TCP connections to this process.
+async fn remove_detours() {
+    relay::remove().await;
+    standby::switch(false).await;
 }
 
 fn take() -> io::Result<(UdpSocket, TcpListener)> {
@@ -113,18 +118,6 @@ async fn follow(door: &UnixListener, resolver: &Resolver) -> tokio::net::UnixStr
             resolver.learn(&told);
         }
         let _ = door::answer(&mut stream).await;
-    }
-}
-
-/// Keeps up with whether this host has a proxy. One that is restarted is back before this counts as its end.
-async fn watch_proxy(resolver: &Resolver, deployment: &str) -> Infallible {
-    let (cluster, region) = deployment.split_once('/').unwrap_or((deployment, ""));
-    let region = Some(region).filter(|region| !region.is_empty());
-    let mut missed = LOOKS_FOR_PROXY;
-    loop {
-        missed = if presence::is_there(cluster, region) { 0 } else { missed.saturating_add(1) };
-        resolver.has_proxy.store(missed < LOOKS_FOR_PROXY, Ordering::Relaxed);
-        tokio::time::sleep(PROXY_PERIOD).await;
     }
 }
 

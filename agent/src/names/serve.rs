@@ -46,11 +46,11 @@ pub(super) struct Resolver {
     /// Whether what is meant for names has somebody to take it.
     pub(super) has_proxy: AtomicBool,
     upstream: Upstream,
-    entropy: Entropy,
+    pub(super) entropy: Entropy,
     questions: Arc<Semaphore>,
     connections: Arc<Semaphore>,
     /// Where what is under way is at home.
-    scope: Shutdown,
+    pub(super) scope: Shutdown,
 }
 
 // === impl Sockets ===
@@ -82,6 +82,10 @@ impl Resolver {
             connections: Arc::new(Semaphore::new(CONNECTIONS)),
             scope: Shutdown::new(),
         })
+    }
+
+    pub(super) fn table(&self) -> Arc<Table> {
+        Arc::clone(&self.table.read())
     }
 
     /// Answers by this table from the next question on.
@@ -154,7 +158,7 @@ impl Resolver {
     }
 
     fn look_up(&self, question: &[u8], limit: Option<usize>) -> Reply {
-        let table = Arc::clone(&self.table.read());
+        let table = self.table();
         let has_proxy = self.has_proxy.load(Ordering::Relaxed);
         answer::answer(question, (&table, has_proxy), self.entropy.u64(), limit)
     }
@@ -182,6 +186,7 @@ impl Resolver {
         let join = |found: Option<Vec<u8>>, (asked, name, ttl_s): (Vec<u8>, String, u32)| {
             Some(answer::joined(&asked, (&name, ttl_s), found.as_deref()))
         };
-        aliases.into_iter().rev().fold(found, join)
+        let joined = aliases.into_iter().rev().fold(found, join)?;
+        if over_tcp { Some(joined) } else { answer::fit_datagram(question, joined) }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 use berth_proto::agent::v1 as wire;
 
@@ -13,6 +14,8 @@ pub(super) struct Table {
     names: BTreeMap<String, Entry>,
     /// Names that others end with, and that are none themselves.
     above: BTreeSet<String>,
+    /// A name for each Service Connect endpoint that has instances, by address and port.
+    relayed: BTreeMap<(Ipv4Addr, u16), String>,
 }
 
 /// A domain of which all names are known here, or some.
@@ -30,6 +33,8 @@ pub(super) struct Entry {
     ttls_s: BTreeMap<String, u32>,
     /// Where the proxy of this host takes what is meant for them.
     pub(super) endpoint: Option<Ipv4Addr>,
+    /// How the endpoint is served without a proxy.
+    pub(super) relay: Option<Arc<wire::NameRelay>>,
     /// Others may know it as well.
     pub(super) is_shared: bool,
     pub(super) instances: Vec<Instance>,
@@ -90,7 +95,21 @@ impl Table {
         let names: BTreeMap<String, Entry> = shared.chain(own).collect();
         let above = names.keys().flat_map(|name| suffixes(name).skip(1)).map(str::to_owned);
         let above = above.filter(|name| !names.contains_key(name)).collect();
-        Self { zones: told.zones.iter().map(zone).collect(), names, above }
+        let relayed =
+            names.iter().filter(|(_, entry)| !entry.instances.is_empty()).filter_map(|(name, entry)| {
+                Some(((entry.endpoint?, u16::try_from(entry.relay.as_ref()?.port).ok()?), name.clone()))
+            });
+        Self { zones: told.zones.iter().map(zone).collect(), relayed: relayed.collect(), names, above }
+    }
+
+    /// The Service Connect endpoints that can be relayed.
+    pub(super) fn endpoints(&self) -> Vec<(Ipv4Addr, u16)> {
+        self.relayed.keys().copied().collect()
+    }
+
+    /// The entry behind one of them.
+    pub(super) fn behind(&self, endpoint: (Ipv4Addr, u16)) -> Option<&Entry> {
+        self.names.get(self.relayed.get(&endpoint)?)
     }
 
     /// The zone that a name is in, and its domain; none for a name that is not the cluster's.
@@ -153,6 +172,7 @@ impl Entry {
             is_weighted: name.is_weighted,
             ttls_s: name.ttls_s.clone(),
             endpoint: name.endpoint.parse().ok(),
+            relay: name.relay.clone().map(Arc::new),
             is_shared: false,
             instances: name.instances.iter().map(instance).collect(),
         }
@@ -161,6 +181,13 @@ impl Entry {
     /// For how many seconds a record of this type may be remembered; none where there are no such.
     pub(super) fn ttl_s(&self, kind: &str) -> Option<u32> {
         self.ttls_s.get(kind).copied()
+    }
+
+    /// Whether clients use another port than an instance has, so that its address would be of no use to them.
+    pub(super) fn needs_relay(&self) -> bool {
+        self.relay
+            .as_ref()
+            .is_some_and(|relay| self.instances.iter().any(|one| u32::from(one.port) != relay.port))
     }
 
     /// The longest of all.

@@ -1,68 +1,165 @@
 //! The host's own resolvers, which know all other names.
 
-use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use domain::base::Message;
+use domain::base::iana::Rcode;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use resolv_conf::{Config, ScopedIp};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::endpoint::ADDRESS;
 
 /// Where a host says who they are. Source: resolv.conf(5).
 const FILE: &str = "/etc/resolv.conf";
-/// How long one of them has for its answer, before the next is asked.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PORT: u16 = 53;
+/// The cap on `options timeout`. Source: resolv.conf(5).
+const LONGEST_TIMEOUT_S: u32 = 30;
+/// How long a server is waited for before the next is queried as well. Clients give up after 5 s.
+const HEAD_START: Duration = Duration::from_secs(2);
+/// The same for a server that was silent within the last [`SILENCE_MEMORY`].
+const SHORT_HEAD_START: Duration = Duration::from_millis(200);
+const SILENCE_MEMORY: Duration = Duration::from_secs(30);
 /// More than any answer has.
 const BYTES: usize = 1 << 16;
 
 /// Those of the host, as it says now.
 #[derive(Debug, Default)]
-pub(super) struct Upstream(Mutex<(Option<SystemTime>, Vec<SocketAddr>)>);
+pub(super) struct Upstream {
+    settings: Mutex<(Option<FileVersion>, Settings)>,
+    silent_at: Mutex<BTreeMap<SocketAddr, Instant>>,
+    turn: AtomicUsize,
+}
+
+/// Modification time, inode and size.
+type FileVersion = (Option<SystemTime>, u64, u64);
+
+/// The part of resolv.conf that applies to forwarded queries.
+#[derive(Clone, Debug, Default)]
+struct Settings {
+    servers: Vec<SocketAddr>,
+    timeout: Duration,
+    rotate: bool,
+    use_tcp: bool,
+}
 
 // === impl Upstream ===
 
 impl Upstream {
-    fn servers(&self) -> Vec<SocketAddr> {
-        let changed_at = std::fs::metadata(Path::new(FILE)).and_then(|found| found.modified()).ok();
-        let mut known = self.0.lock();
-        if known.0 != changed_at || changed_at.is_none() {
-            *known = (changed_at, read(&std::fs::read(FILE).unwrap_or_default()));
+    fn settings(&self) -> Settings {
+        let version = std::fs::metadata(FILE).ok().map(|file| (file.modified().ok(), file.ino(), file.len()));
+        let mut known = self.settings.lock();
+        if known.0 != version || version.is_none() {
+            *known = (version, read(&std::fs::read(FILE).unwrap_or_default()));
+            self.silent_at.lock().clear();
         }
         known.1.clone()
     }
 
     /// What they say to a question, byte for byte.
     pub(super) async fn ask(&self, question: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
-        for server in self.servers() {
-            let answer = if over_tcp {
-                timeout(PATIENCE, ask_over_tcp(server, question)).await
+        let settings = self.settings();
+        let use_tcp = over_tcp || settings.use_tcp;
+        let query = |server| async move {
+            if use_tcp {
+                ask_over_tcp(server, question).await.ok()
             } else {
-                timeout(PATIENCE, ask_over_udp(server, question)).await
-            };
-            match answer {
-                Ok(Ok(answer)) => return Some(answer),
-                Ok(Err(error)) => tracing::debug!(%server, %error, "a resolver of this host does not answer"),
-                Err(_) => tracing::debug!(%server, "a resolver of this host is silent"),
+                ask_over_udp(server, question).await.ok()
+            }
+        };
+        let response = self.fail_over(settings, query).await?;
+        if use_tcp == over_tcp { Some(response) } else { super::answer::fit_datagram(question, response) }
+    }
+
+    /// The first usable response, or else the last failure. A slow server's response still counts after its head start.
+    async fn fail_over<F>(&self, settings: Settings, query: impl Fn(SocketAddr) -> F) -> Option<Vec<u8>>
+    where
+        F: Future<Output = Option<Vec<u8>>>,
+    {
+        let mut servers = settings.servers;
+        if settings.rotate && !servers.is_empty() {
+            let first = self.turn.fetch_add(1, Ordering::Relaxed) % servers.len();
+            servers.rotate_left(first);
+        }
+        let (mut servers, mut in_flight, mut failure) = (servers.into_iter(), FuturesUnordered::new(), None);
+        loop {
+            let next = servers.next();
+            if let Some(server) = next {
+                let response = timeout(settings.timeout, query(server));
+                in_flight.push(async move { (server, response.await) });
+            }
+            let was_silent = next.is_some_and(|server| self.was_silent(server));
+            let head_start = if was_silent { SHORT_HEAD_START } else { HEAD_START };
+            match timeout(head_start, in_flight.next()).await {
+                Ok(None) => return failure,
+                Ok(Some((server, Ok(response)))) => {
+                    self.silent_at.lock().remove(&server);
+                    if response.as_deref().is_some_and(is_usable) {
+                        return response;
+                    }
+                    failure = response.or(failure);
+                }
+                Ok(Some((server, Err(_)))) => self.note_silence(server),
+                Err(_) => {
+                    next.filter(|_| !was_silent).into_iter().for_each(|server| self.note_silence(server))
+                }
             }
         }
-        None
+    }
+
+    fn was_silent(&self, server: SocketAddr) -> bool {
+        self.silent_at.lock().get(&server).is_some_and(|at| at.elapsed() < SILENCE_MEMORY)
+    }
+
+    fn note_silence(&self, server: SocketAddr) {
+        self.silent_at.lock().insert(server, Instant::now());
     }
 }
 
 /// The domains in which a host looks for names without one.
 pub(super) fn search_domains() -> Vec<String> {
-    let config = resolv_conf::Config::parse(std::fs::read(FILE).unwrap_or_default());
-    config.map(|config| config.get_last_search_or_domain().cloned().collect()).unwrap_or_default()
+    let (config, _skipped) = Config::parse_with_errors(&std::fs::read(FILE).unwrap_or_default());
+    config.get_last_search_or_domain().cloned().collect()
 }
 
-/// Those that a host names, without who would ask itself.
-fn read(text: &[u8]) -> Vec<SocketAddr> {
-    let servers = resolv_conf::Config::parse(text).map(|config| config.nameservers).unwrap_or_default();
-    let addresses = servers.iter().map(IpAddr::from).filter(|server| *server != IpAddr::V4(ADDRESS));
-    addresses.map(|server| SocketAddr::new(server, 53)).collect()
+/// Like glibc, skips what it does not understand and defaults to the local host. Leaves out this resolver itself.
+fn read(text: &[u8]) -> Settings {
+    let (config, _skipped) = Config::parse_with_errors(String::from_utf8_lossy(text).as_bytes());
+    let mut servers: Vec<_> = config.nameservers.iter().map(socket_address).collect();
+    if servers.is_empty() {
+        servers.push((Ipv4Addr::LOCALHOST, PORT).into());
+    }
+    servers.retain(|server| server.ip() != IpAddr::V4(ADDRESS));
+    let timeout = Duration::from_secs(config.timeout.clamp(1, LONGEST_TIMEOUT_S).into());
+    Settings { servers, timeout, rotate: config.rotate, use_tcp: config.use_vc }
+}
+
+fn socket_address(server: &ScopedIp) -> SocketAddr {
+    let ScopedIp::V6(address, Some(zone)) = server else { return (IpAddr::from(server), PORT).into() };
+    let index = zone.parse().or_else(|_| nix::net::if_::if_nametoindex(zone.as_str()));
+    SocketAddrV6::new(*address, PORT, 0, index.unwrap_or(0)).into()
+}
+
+/// False for errors of the server, and for the empty response of one that does not recurse: the next may do better.
+fn is_usable(response: &[u8]) -> bool {
+    Message::from_octets(response).is_ok_and(|message| {
+        let header = message.header();
+        match header.rcode() {
+            Rcode::SERVFAIL | Rcode::NOTIMP | Rcode::REFUSED => false,
+            Rcode::NOERROR => {
+                header.ra() || header.aa() || header.tc() || message.header_counts().ancount() > 0
+            }
+            _ => true,
+        }
+    })
 }
 
 /// From a port of its own each time, which a stranger would have to guess.
@@ -110,8 +207,51 @@ mod tests {
     fn nobody_asks_itself() {
         let text =
             b"search prod\nnameserver 169.254.170.2\nnameserver 10.0.0.2\nnameserver fd00::1 # second\n";
-        let servers: Vec<String> = read(text).iter().map(ToString::to_string).collect();
-        assert_eq!(servers, ["10.0.0.2:53", "[fd00::1]:53"]);
-        assert_eq!(read(b"options ndots:5\n"), []);
+        assert_eq!(servers(text), ["10.0.0.2:53", "[fd00::1]:53"]);
+    }
+
+    fn servers(text: &[u8]) -> Vec<String> {
+        read(text).servers.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn what_glibc_skips_is_skipped() {
+        let tails: [&[u8]; 6] =
+            [b"\noptions retry:2", b" 10.0.0.3", b"\ndomain a b", b"\nnameserver x", b" # \xe9", b"\r\nfoo"];
+        for tail in tails {
+            assert_eq!(servers(&[b"nameserver 10.0.0.2", tail].concat()), ["10.0.0.2:53"], "{tail:?}");
+        }
+        assert_eq!(servers(b"options ndots:5\n"), ["127.0.0.1:53"]);
+        assert_eq!(servers(b"nameserver fe80::1%lo"), ["[fe80::1%1]:53"]);
+    }
+
+    /// For two lookups in a row: which of two servers is believed, and after how many simulated milliseconds.
+    async fn lookups(options: &str, delays_and_codes: [(u64, u8); 2]) -> Vec<(u8, u128)> {
+        let settings =
+            read(format!("nameserver 10.0.0.1\nnameserver 10.0.0.2\noptions {options}").as_bytes());
+        let (upstream, first, mut seen) = (Upstream::default(), settings.servers[0], Vec::new());
+        let query = |server| async move {
+            let (seconds, code) = delays_and_codes[usize::from(server != first)];
+            let _ = timeout(Duration::from_secs(seconds), std::future::pending::<()>()).await;
+            Some(vec![u8::from(server != first), 0, 0x80, 0x80 | code, 0, 0, 0, 0, 0, 0, 0, 0])
+        };
+        for _ in 0..2 {
+            let start = Instant::now();
+            let response = upstream.fail_over(settings.clone(), query).await.unwrap();
+            seen.push((response[0], start.elapsed().as_millis()));
+        }
+        seen
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_server_is_queried_when_one_fails_or_is_silent() {
+        let (good, silent) = ((0, 0), (99, 0));
+        for code in [2, 4, 5] {
+            assert_eq!(lookups("", [(0, code), good]).await, [(1, 0), (1, 0)]);
+        }
+        assert_eq!(lookups("", [(0, 3), good]).await, [(0, 0), (0, 0)], "NXDOMAIN is final");
+        assert_eq!(lookups("", [silent, good]).await, [(1, 2_000), (1, 200)]);
+        assert_eq!(lookups("timeout:1 rotate", [silent, good]).await, [(1, 1_000), (1, 0)]);
+        assert_eq!(lookups("", [(4, 0), silent]).await, [(0, 4_000), (0, 4_000)]);
     }
 }

@@ -45,6 +45,7 @@ mod network;
 mod probe;
 mod ranges;
 mod reach;
+mod stall;
 mod state;
 mod version;
 mod volume;
@@ -64,6 +65,9 @@ pub struct Docker {
     can_limit_disk: AtomicBool,
     ranges: Arc<Ranges>,
     groups: Groups,
+    calls: stall::Calls,
+    /// When a health check last got a response to `docker info`.
+    described_at: Mutex<Option<tokio::time::Instant>>,
     /// The folder of the `docker` command's configuration.
     config: Option<PathBuf>,
 }
@@ -82,6 +86,8 @@ impl Docker {
             clock,
             client: Mutex::default(),
             ranges: Arc::default(),
+            calls: stall::Calls::default(),
+            described_at: Mutex::default(),
             can_limit_disk: AtomicBool::new(true),
             config: login::default_config(),
         }
@@ -205,6 +211,21 @@ impl Docker {
 
 #[async_trait]
 impl Runtime for Docker {
+    async fn probe(&self) -> Result<(), Error> {
+        let options = ListContainersOptions { limit: Some(1), ..Default::default() };
+        let client = self.client().await?;
+        client.list_containers(Some(options)).await.map_err(explain)?;
+        if self.described_at.lock().is_none_or(|at| at.elapsed() >= limits::RUNTIME_DESCRIBE_PERIOD) {
+            client.info().await.map_err(explain)?;
+            *self.described_at.lock() = Some(tokio::time::Instant::now());
+        }
+        Ok(())
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.calls.is_stalled()
+    }
+
     async fn host(&self) -> Result<Host, Error> {
         let client = self.client().await?;
         if client.info().await.is_ok_and(|about| host::has_containerd_images(&about))
@@ -219,6 +240,7 @@ impl Runtime for Docker {
     }
 
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
+        let _call = self.calls.begin(Duration::ZERO);
         image::find(&self.client().await?, reference).await
     }
 
@@ -273,6 +295,7 @@ impl Runtime for Docker {
     }
 
     async fn create(&self, launch: &Launch) -> Result<String, Error> {
+        let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
         let options = CreateContainerOptions { name: Some(launch.name.clone()), ..Default::default() };
         let promise = self.choose_ranges(launch).await?;
@@ -309,14 +332,16 @@ impl Runtime for Docker {
     }
 
     async fn start(&self, runtime_id: &str) -> Result<(), Error> {
+        let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let started = client.start_container(runtime_id, None).await.map_err(explain);
         // Docker has its ports now, or did not get them.
         self.ranges.release(runtime_id);
-        started
+        started.inspect(|()| self.calls.note_start())
     }
 
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error> {
+        let _call = self.calls.begin(timeout.unwrap_or(limits::STOP_GRACE));
         let patience = timeout.unwrap_or(limits::STOP_GRACE).saturating_add(limits::STOP_GRACE);
         let client = self.client_with_timeout(patience).await?;
         let seconds = timeout.map(|timeout| i32::try_from(timeout.as_secs()).unwrap_or(i32::MAX));

@@ -39,6 +39,8 @@ pub(super) struct Stream<'a> {
     prefetch: Prefetch,
     /// What this controller said of the network, in this session.
     network: wire::FleetNetwork,
+    /// What was last reported in this session.
+    health: wire::HostHealth,
     heartbeat_interval: Duration,
     heard_at: Instant,
     /// The controller sends heartbeats, so their absence means something.
@@ -72,6 +74,7 @@ impl<'a> Stream<'a> {
             logs: Logs::new(client, parts.engine.clone(), parts.runtime.clone(), parts.shutdown.child()),
             prefetch: Prefetch::new(parts.images.clone(), parts.shutdown.child()),
             network: wire::FleetNetwork::default(),
+            health: wire::HostHealth::default(),
             heartbeat_interval: interval,
             heard_at: now,
             hears_heartbeats: false,
@@ -237,6 +240,11 @@ impl<'a> Stream<'a> {
         if self.send_at.is_none() && self.sender.capacity() > RESERVED_SLOTS {
             // Whatever a full channel has kept back.
             self.send_at = Some(Instant::now());
+        }
+        self.parts.health.note_progress();
+        let health = self.parts.health.current();
+        if health != self.health && self.push(Up::Health(health)).is_ok() {
+            self.health = health;
         }
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {
             // The connection's own pings find out whether anybody is there.

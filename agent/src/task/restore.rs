@@ -55,6 +55,19 @@ impl Task {
         task
     }
 
+    /// Makes a new report due, with a version above this one.
+    pub fn supersede(&mut self, version: u64) {
+        self.version = self.version.max(version);
+        self.is_dirty = true;
+    }
+
+    /// Ends it without a launch: it ran here before, and the controllers still have its report of this version.
+    pub fn end_as_forgotten(&mut self, version: u64, now_ms: i64) {
+        self.supersede(version);
+        let reason = "The task had already stopped when the cluster was restored from an older state";
+        self.begin_stopping(Some(ecs::TaskStopCode::InfrastructureHealth), reason.to_owned(), now_ms);
+    }
+
     fn remember(&mut self, report: &wire::TaskReport) {
         let time = |at: &Option<prost_types::Timestamp>| at.as_ref().map(unix_ms);
         self.version = report.version;

@@ -51,6 +51,26 @@ fn launch(task: &Task, at: usize) -> runtime::Launch {
 }
 
 #[test]
+fn a_fargate_container_gets_the_default_nofile_limit_unless_it_has_its_own() {
+    let mut own = container("own");
+    own.ulimits.push(ecs::Ulimit {
+        name: Some(ecs::UlimitName::Nofile.into()),
+        soft_limit: Some(9),
+        hard_limit: Some(9),
+    });
+    let ec2 = task(vec![container("plain"), own], ecs::TaskDefinition::default());
+    let message = wire::ManifestTask { keeps_off_host: true, ..ec2.desired().to_message() };
+    let fargate = Task::new(Arc::new(DesiredTask::from_message(message, &Interner::default())), 0);
+    let limits = |task, at| {
+        launch(task, at).definition.ulimits.iter().map(ecs::Ulimit::soft_limit).collect::<Vec<_>>()
+    };
+    let host = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    assert_eq!(limits(&fargate, 0), [i32::try_from(host.min(65_535)).unwrap()]);
+    assert_eq!(limits(&fargate, 1), [9]);
+    assert!(limits(&ec2, 0).is_empty());
+}
+
+#[test]
 fn a_container_can_be_found_by_its_name_and_its_labels() {
     let mut app = container("app");
     app.docker_labels =

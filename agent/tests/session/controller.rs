@@ -113,6 +113,7 @@ impl Controller {
         peer.send(wire::controller_message::Message::Welcome(wire::Welcome {
             controller_id: "c".to_owned(),
             container_instance_arn: "arn".to_owned(),
+            stale_reports: Default::default(),
             heartbeat_interval_ms: 1_000,
         }))
         .await;

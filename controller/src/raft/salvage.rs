@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use berth_model::state::State;
+use berth_model::time::Timestamp;
 use berth_process::backup;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;
@@ -95,7 +96,10 @@ impl Salvage {
     }
 }
 
-/// How far revisions jump: further than a cluster gets between its last backup and its end.
+/// More than any cluster commits, and small enough for revisions to stay exact as JSON numbers.
+const REVISIONS_PER_MS: u64 = 1_000;
+
+/// How far revisions jump if the clock is wrong: further than a cluster gets between its last backup and its end.
 const REVISIONS_SKIPPED: u64 = 10_000_000_000;
 
 /// The new directory while it is made, and once it is complete.
@@ -251,8 +255,9 @@ async fn make(
     };
     empty(&draft).and_then(|()| empty(&dir.join(ASIDE))).map_err(failed)?;
     let id = identity::load_or_draw(&Arc::new(Disk::open(&draft)?), &setup.entropy)?;
-    let revision = state.revision() + REVISIONS_SKIPPED;
-    state.go_on_at(revision);
+    let now = Timestamp::from_unix_ms(setup.clock.unix_ms());
+    let revision = next_revision(&state, now);
+    state.go_on_at(revision, now.max(state.newest()));
     // Of the term before the first, so that the log after it begins as any other.
     let last = Some(LogId::new(CommittedLeaderId::new(0, id), revision));
     let places = std::collections::BTreeMap::from([(id, BasicNode::new(&setup.address))]);
@@ -279,4 +284,11 @@ async fn make(
         .and_then(|()| fs::rename(&draft, dir.join(COMPLETE)))
         .and_then(|()| sync_dir(dir))
         .map_err(failed)
+}
+
+/// A revision that no agent has seen. It follows the clock, because a backup knows nothing of earlier restores from it.
+fn next_revision(state: &State, now: Timestamp) -> u64 {
+    let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
+    let skipped = state.revision() + REVISIONS_SKIPPED;
+    if now > state.newest() && by_clock > state.revision() { by_clock } else { by_clock.max(skipped) }
 }

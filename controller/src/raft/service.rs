@@ -175,6 +175,10 @@ impl Peers for PeerService {
         request: Request<ReportSessionsRequest>,
     ) -> Result<Response<ReportSessionsResponse>, Status> {
         let message = self.open(request)?;
+        // A follower that is cut off together with its leader must drop its sessions too.
+        if !self.consensus.leadership().borrow().is_leader {
+            return Err(Status::unavailable("this controller is not a leader with a quorum"));
+        }
         let proxies = self.sessions.hear_proxies(message.proxies);
         self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
         self.sessions.report(message.controller_id.into(), message.container_instance_ids).await?;

@@ -2,6 +2,7 @@
 
 use super::*;
 
+use berth_model::instance_health::Checks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -11,6 +12,7 @@ use super::manifest::{Sent, confirm_stops};
 use super::names;
 use super::network::Told;
 use super::reports::{Batch, Gathering};
+use super::restore::{DeferredStops, stale_reports};
 use crate::proposer::ProposeError;
 use crate::raft::directory::Directory;
 
@@ -45,6 +47,8 @@ pub(super) struct Connection {
     outbound: mpsc::Sender<pb::ControllerMessage>,
     sent: Sent,
     gathering: Gathering,
+    health: Option<Checks>,
+    deferred: DeferredStops,
     in_flight: Option<InFlight>,
 }
 
@@ -79,6 +83,8 @@ impl Connection {
             outbound,
             sent,
             gathering,
+            health: None,
+            deferred: DeferredStops::default(),
             in_flight: None,
         }
     }
@@ -95,6 +101,7 @@ impl Connection {
         }
         let mut heard = Instant::now();
         loop {
+            self.propose_health();
             self.propose_gathered();
             let silence = heard + HEARTBEAT_INTERVAL * MISSED_HEARTBEATS;
             let step = tokio::select! {
@@ -141,6 +148,7 @@ impl Connection {
         let welcome = pb::Welcome {
             controller_id: self.sessions.consensus.id().to_string(),
             container_instance_arn: view.scope().container_instance(&cluster, self.instance),
+            stale_reports: stale_reports(&view, self.instance, hello),
             heartbeat_interval_ms: u32::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u32::MAX),
         };
         self.gathering.add(0, &hello.tasks);
@@ -161,7 +169,16 @@ impl Connection {
             }
             Some(Message::ManifestReply(reply)) => self.replied(&reply).await,
             Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
+            Some(Message::Health(health)) => {
+                self.health = Some(health.into());
+                Ok(())
+            }
             Some(Message::Heartbeat(_)) => {
+                // An agent reports a failed check before its first heartbeat.
+                self.health.get_or_insert_default();
+                if let Some(candidates) = self.deferred.pending.clone() {
+                    self.confirm(&candidates).await?;
+                }
                 self.send(controller_message::Message::Heartbeat(pb::Heartbeat {})).await
             }
             Some(Message::Usage(answer)) => {
@@ -206,8 +223,16 @@ impl Connection {
     async fn confirm(&mut self, candidates: &pb::StopCandidates) -> Result<(), End> {
         // Only a state that is proven current may say that something is not wanted.
         let Ok(view) = self.sessions.consensus.linearize().await else { return Ok(()) };
-        match confirm_stops(&view.in_region(self.region.as_ref()), self.instance, candidates) {
-            Some(confirmation) => {
+        let view = view.in_region(self.region.as_ref());
+        self.deferred.pending = None;
+        match confirm_stops(&view, self.instance, candidates) {
+            Some(mut confirmation) => {
+                self.deferred.defer(
+                    &view,
+                    candidates,
+                    &mut confirmation.task_ids,
+                    self.sessions.proposer.now(),
+                );
                 self.send(controller_message::Message::StopConfirmation(confirmation)).await
             }
             None => self.send_difference().await,
@@ -246,6 +271,17 @@ impl Connection {
         match self.sent.difference(&view, self.instance) {
             Some(delta) => self.send(controller_message::Message::ManifestDelta(delta)).await,
             None => Ok(()),
+        }
+    }
+
+    /// Records the agent's health checks if the state has other results and all controllers support the command.
+    fn propose_health(&mut self) {
+        let Some(checks) = self.health.filter(|_| self.in_flight.is_none()) else { return };
+        let (view, command) = (self.view(), Command::SetInstanceHealth(self.instance, checks));
+        let differs = view.instance(self.instance).is_some_and(|known| known.health.checks != checks);
+        if differs && command.level() <= self.sessions.view(None).level() {
+            let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
+            self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
         }
     }
 

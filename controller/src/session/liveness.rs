@@ -3,6 +3,7 @@
 //! A controller that cannot tell the leader is of no use to its agents: their instances would be declared lost while
 //! they think all is well. It lets them go, and they find another.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_proto::peer::v1::ReportSessionsRequest;
@@ -28,6 +29,7 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, heard:
         ticks.tick().await;
         let told = tell_leader(&sessions, &leases, (&proxies, &heard)).await;
         failures = if told { 0 } else { failures + 1 };
+        sessions.is_cut_off.store(failures >= FAILURES, Ordering::Relaxed);
         if failures >= FAILURES && !sessions.registry().is_empty() {
             tracing::warn!(
                 sessions = sessions.registry().len(),
@@ -49,7 +51,8 @@ async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&P
         leases.vouch(live);
         heard.hear(proxies.reports());
         sessions.samples.hear(sessions.samples.take_news());
-        return true;
+        // A leader without a quorum still takes itself for the leader: it cannot hear of its successor.
+        return sessions.consensus.leadership().borrow().is_leader;
     }
     let News { tasks: samples, hosts } = sessions.samples.take_news();
     let request = ReportSessionsRequest {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use berth_proto::ecs::v1::ListClustersRequest;
 use berth_proto::elb::v2::{
     Action, DeleteLoadBalancerRequest, DeleteTargetGroupRequest, DescribeListenersRequest,
     DescribeLoadBalancersRequest, DescribeLoadBalancersResponse, DescribeRulesRequest,
@@ -9,6 +10,7 @@ use berth_proto::elb::v2::{
 };
 use clap::Subcommand;
 
+use crate::api;
 use crate::client::Client;
 use crate::context::Context;
 use crate::details::render_all;
@@ -58,11 +60,16 @@ impl LoadBalancer {
             Self::Describe { names: wanted } => {
                 let found = client.call(named(wanted)).await?;
                 let all = known(&client, &found).await?;
+                let impaired =
+                    if context.output.is_for_people() { impaired_hosts(context).await? } else { Vec::new() };
                 context.output.result(
                     &found,
                     || names(&found),
                     || {
-                        let all: Vec<_> = all.iter().map(view::details).collect();
+                        let mut all: Vec<_> = all.iter().map(view::details).collect();
+                        for details in &mut all {
+                            details.lines("Impaired hosts", impaired.clone());
+                        }
                         render_all(&all, context.output.surface())
                     },
                 )?;
@@ -136,4 +143,18 @@ async fn known(client: &Client, found: &DescribeLoadBalancersResponse) -> Result
 fn groups_of(action: &Action) -> impl Iterator<Item = String> {
     let tuples = action.forward_config.iter().flat_map(|config| &config.target_groups);
     tuples.filter_map(|tuple| tuple.target_group_arn.clone())
+}
+
+/// The failed health checks of the hosts in all clusters: every proxy of a region serves every load balancer.
+async fn impaired_hosts(context: &Context) -> Result<Vec<String>, Failure> {
+    let (session, mut lines) = (context.connect()?, Vec::new());
+    for cluster in api::every(&session.client, ListClustersRequest::default()).await? {
+        let session = session.in_cluster(&cluster);
+        let arns = api::instance_arns(&session, None).await?;
+        for instance in api::instances(&session, &arns).await?.container_instances {
+            let faults = crate::view::instance::faults(&instance);
+            lines.extend(faults.iter().map(|fault| format!("{}: {fault}", instance.ec2_instance_id())));
+        }
+    }
+    Ok(lines)
 }

@@ -1,5 +1,6 @@
 //! Container instances, for people.
 
+use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{Attribute, ContainerInstance, Resource};
 
 use super::tags;
@@ -32,7 +33,7 @@ pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table 
         let version = instance.version_info.as_ref().map(|version| version.agent_version().to_owned());
         table.row([
             short_id(instance.container_instance_arn()).into(),
-            Cell::status(instance.status()),
+            Cell::status(status(instance)),
             Cell::status(if instance.agent_connected() { "yes" } else { "no" }),
             attribute(&instance.attributes, ZONE).into(),
             instance.ec2_instance_id().into(),
@@ -45,6 +46,22 @@ pub(crate) fn table(instances: &[ContainerInstance], now_unix_ms: i64) -> Table 
         ]);
     }
     table
+}
+
+/// IMPAIRED takes the place of ACTIVE while a health check fails.
+fn status(instance: &ContainerInstance) -> &str {
+    if instance.status() == "ACTIVE" && !faults(instance).is_empty() { "IMPAIRED" } else { instance.status() }
+}
+
+/// The failed health checks of the container runtime and the proxy.
+pub(crate) fn faults(instance: &ContainerInstance) -> Vec<String> {
+    let checks = instance.health_status.iter().flat_map(|health| &health.details);
+    let failed = checks.filter(|check| !check.status_reason().is_empty());
+    failed
+        .map(|check| {
+            format!("{} (since {})", check.status_reason(), date_time(check.last_status_change.as_ref()))
+        })
+        .collect()
 }
 
 /// Running tasks, and those that are not yet.
@@ -109,6 +126,8 @@ pub(crate) fn details(instance: &ContainerInstance, now_unix_ms: i64, with_capab
         .field("Status", instance.status())
         .field("Reason", instance.status_reason())
         .field("Agent connected", if instance.agent_connected() { "yes" } else { "no" })
+        .optional("Health", instance.health_status.as_ref().map(|health| health.overall_status().aws_name()))
+        .field("Failed checks", faults(instance).join("; "))
         .field("Agent version", version.agent_version())
         .field("Container runtime", version.docker_version())
         .field("Running tasks", instance.running_tasks_count().to_string())

@@ -10,6 +10,7 @@ use crate::command::{Rejection, Reply, SetInstanceStatus};
 use crate::container_instance::{ContainerInstance, Drain, InstanceStatus};
 use crate::error::{ApiError, Exception};
 use crate::id::{InstanceId, TaskId};
+use crate::instance_health::{Checks, Impairment, ProxyFault};
 use crate::limits::ATTRIBUTES_PER_INSTANCE;
 use crate::resource::Requirements;
 use crate::state::Ended;
@@ -195,6 +196,34 @@ pub(super) fn end_agent(context: &mut Context<'_>, id: InstanceId) -> Reply {
     instance.version += 1;
     let instance = instance.clone();
     announce(context, &instance, "has no agent for now: it ended in order", false);
+    APPLIED
+}
+
+pub(super) fn set_health(context: &mut Context<'_>, id: InstanceId, checks: Checks) -> Reply {
+    let now = context.now;
+    let instance = find(context, id)?;
+    let before = std::mem::replace(&mut instance.health.checks, checks);
+    if before == checks {
+        return UNCHANGED;
+    }
+    if before.is_runtime_impaired != checks.is_runtime_impaired {
+        instance.health.runtime_changed_at = Some(now);
+    }
+    if before.proxy != checks.proxy {
+        instance.health.proxy_changed_at = Some(now);
+    }
+    instance.version += 1;
+    let instance = instance.clone();
+    let runtime = checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
+    let faults: Vec<&str> = runtime.into_iter().chain(checks.proxy.map(ProxyFault::message)).collect();
+    let what = if faults.is_empty() {
+        "is healthy again".to_owned()
+    } else {
+        format!("is IMPAIRED: {}", faults.join("; "))
+    };
+    announce(context, &instance, &what, instance.takes_tasks());
+    context.wake_services_on(id);
+    context.wake_daemons(&instance.cluster);
     APPLIED
 }
 

@@ -46,6 +46,7 @@ impl Names {
                 ttls_s: ttls_s.collect(),
                 instances: found.iter().map(instance).collect(),
                 endpoint: String::new(),
+                relay: None,
             };
             Some((full, told))
         };
@@ -145,6 +146,7 @@ fn remembered(kind: &str) -> BTreeMap<String, u32> {
 /// behind it alone: whoever takes part in a namespace looks there first.
 fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
     let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
+    let relays = relays(view);
     for endpoint in connect::endpoints(view) {
         let Some(([plain, full], _)) = names_of(view, &endpoint) else { continue };
         let found = found.get(endpoint.name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
@@ -153,6 +155,7 @@ fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<S
             ttls_s: remembered("A"),
             instances: found.iter().map(instance).collect(),
             endpoint: endpoint.name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+            relay: endpoint.name.endpoint.and_then(|address| relays.get(&address.to_string())).cloned(),
             ..wire::Name::default()
         };
         all.insert(full.clone(), told(full));
@@ -164,6 +167,20 @@ fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<S
     }
     all.retain(|name, _| !common.contains(name));
     all
+}
+
+/// By the address of each endpoint: its port, and the clients that a proxy would admit.
+fn relays(view: &State) -> BTreeMap<String, wire::NameRelay> {
+    let relay = |listener: berth_proto::traffic::v1::Listener| {
+        let relay = wire::NameRelay {
+            port: listener.port,
+            is_restricted: listener.is_restricted,
+            sources: listener.sources,
+            barred: listener.barred,
+        };
+        (listener.address, relay)
+    };
+    connect::listeners(view).0.into_iter().map(relay).collect()
 }
 
 /// What clients ask for to reach a port, without its namespace and with it, and the port that they connect to.

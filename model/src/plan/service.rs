@@ -90,7 +90,7 @@ fn plan_draining(view: &State, service: &Service) -> Plan {
         if task.desired == DesiredStatus::Running {
             running.push(task.id);
         }
-        is_left |= view.is_reachable(task);
+        is_left |= view.awaits_stop(task);
     }
     let last = service.primary().or_else(|| service.task_sets.first().map(|set| &set.deployment));
     let reason = last.map_or_else(|| "Scaling activity".to_owned(), |last| events::scaling_reason(last.id));

@@ -108,6 +108,7 @@ impl State {
             newest: _,
             cluster_id: _,
             level: _,
+            restored_at: _,
             scope: _,
             keys: _,
             region: _,

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use super::State;
 use crate::id::{InstanceId, Revision};
+use crate::time::Timestamp;
 
 // === impl State ===
 
 impl State {
     /// Goes on at a revision that is later than any which somebody may have seen. Agents take no manifest that is older
     /// than theirs, so all of them are as new as the state.
-    pub fn go_on_at(&mut self, revision: Revision) {
+    pub fn go_on_at(&mut self, revision: Revision, now: Timestamp) {
+        self.restored_at = Some(now);
         self.revision = revision;
         let instances: Vec<InstanceId> = self.instances.keys().copied().collect();
         for id in instances {
@@ -21,7 +23,7 @@ impl State {
         let regions: Vec<_> = self.regions.keys().cloned().collect();
         for region in regions {
             if let Some(state) = self.regions.get_mut(&region) {
-                Arc::make_mut(state).go_on_at(revision);
+                Arc::make_mut(state).go_on_at(revision, now);
             }
         }
     }

@@ -58,6 +58,7 @@ pub(crate) fn instance(number: u128, zone: &str, cpu_units: u32, memory_mib: u32
         network: None,
         address: None,
         agent_ended_at: None,
+        health: Default::default(),
     }
 }
 

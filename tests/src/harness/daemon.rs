@@ -187,6 +187,13 @@ impl Daemon {
         Ok(ready)
     }
 
+    /// Sends it a signal, such as `STOP` or `CONT`.
+    pub fn signal(&self, name: &str) {
+        if let Some(pid) = self.pid.or_else(|| child_of(self.child.as_ref()?.id())) {
+            signal(pid, name);
+        }
+    }
+
     /// Kills it as a crash would: no handler runs, nothing is flushed.
     pub fn kill(&mut self) {
         let Some(mut child) = self.child.take() else { return };

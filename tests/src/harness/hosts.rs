@@ -156,9 +156,17 @@ impl Hosts {
     /// # Errors
     /// When it does not run.
     pub fn kill_engine(&self, index: usize) -> Result<()> {
+        self.signal_engine(index, "KILL")
+    }
+
+    /// Sends a signal to a host's engine.
+    ///
+    /// # Errors
+    /// When it does not run.
+    pub fn signal_engine(&self, index: usize, name: &str) -> Result<()> {
         let host = &self.hosts[index];
         let mut command = self.place(index)?.command();
-        command.args(["sh", "-c", "kill -KILL $(cat \"$0\")"]).arg(host.pid_file());
+        command.args(["sh", "-c", "kill -$1 $(cat \"$0\")"]).arg(host.pid_file()).arg(name);
         super::command::output(&mut command).map(drop)
     }
 

@@ -245,7 +245,7 @@ impl Subject {
             Err(reason) => {
                 // It may run all the same, when it was only the answer that took too long.
                 if reason.starts_with("DockerTimeoutError") {
-                    let _ = runtime.stop(&runtime_id, Some(Duration::ZERO)).await;
+                    self.abort_start(&runtime_id).await;
                 }
                 return self.fails(Action::Start, reason);
             }
@@ -261,6 +261,19 @@ impl Subject {
         };
         tracing::debug!(runtime_id, at_ms = self.operator.clock.unix_ms(), "container started");
         Answer::Started { id: self.id, at: self.at, bindings }
+    }
+
+    /// Returns once the container cannot run. A hung runtime may still carry out the start, unless the container is removed.
+    async fn abort_start(&self, runtime_id: &str) {
+        let (runtime, mut backoff) = (&self.operator.runtime, super::retries(&self.operator.entropy));
+        loop {
+            // The removal fails if the container still runs.
+            let _ = runtime.stop(runtime_id, Some(Duration::ZERO)).await;
+            if runtime.remove(runtime_id).await.is_ok() {
+                return;
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
     }
 
     /// Which ports the runtime chose.

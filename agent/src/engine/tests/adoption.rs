@@ -191,6 +191,19 @@ async fn what_holds_the_namespaces_of_a_task_is_known_again_and_goes_with_it() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn after_a_restore_outdated_records_are_replaced_and_no_task_runs_twice() {
+    let host = Host::new();
+    let mut agent = host.start().await;
+    agent.want([task("runs", vec![container("web", "nginx")])]).await;
+    agent.until_status("runs", "RUNNING").await;
+    agent.engine.supersede([("runs".to_owned(), 9), ("ended".to_owned(), 7)].into()).await;
+    agent.want([task("ended", vec![container("web", "nginx")])]).await;
+    assert!(agent.until_status("ended", "STOPPED").await.version > 7);
+    assert_eq!(agent.until("runs", |report| report.version > 9).await.last_status, "RUNNING");
+    assert_eq!(host.sim.launches(), 1);
+}
+
 fn is_pause(listed: &runtime::Listed) -> bool {
     listed.labels.contains_key(runtime::label::PAUSE)
 }

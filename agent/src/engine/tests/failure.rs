@@ -156,3 +156,29 @@ async fn a_task_that_is_stopped_while_it_pulls_stops_at_once() {
     assert!(begun.elapsed() < Duration::from_secs(1));
     assert_eq!(host.sim.launches(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_times_out_is_not_reported_as_stopped_until_the_runtime_confirms_it() {
+    use std::time::Duration;
+
+    use crate::runtime::sim::{Options, Sim};
+
+    let pass = async |seconds| {
+        tokio::time::timeout(Duration::from_secs(seconds), std::future::pending::<()>()).await.unwrap_err();
+    };
+    let mut host = Host::new();
+    let options = Options { start_latency: Duration::from_secs(60), ..Options::default() };
+    host.sim = Sim::new(
+        options,
+        berth_process::clock::Clock::simulated(0),
+        berth_process::entropy::Entropy::seeded(1),
+    );
+    let mut agent = host.start().await;
+    agent.want([task("t", vec![container("web", "nginx")])]).await;
+    pass(10).await;
+    host.sim.set_down(true);
+    pass(600).await;
+    assert_eq!(agent.status("t").await, "PENDING");
+    host.sim.set_down(false);
+    assert!(agent.until_status("t", "STOPPED").await.stopped_reason.starts_with("DockerTimeoutError"));
+}

@@ -165,3 +165,23 @@ fn an_alias_is_told_with_what_it_leads_to() {
         "NOERROR: db.example.com A 10.0.0.9, db.prod CNAME db.example.com. | "
     );
 }
+
+#[test]
+fn an_alias_has_the_outcome_of_its_target() {
+    let first = question("db.prod", Rtype::A);
+    let outcome = |response: Vec<u8>| read(&Reply::Said(response)).split(':').next().unwrap().to_owned();
+    let rows = [
+        (Rcode::SERVFAIL, false, "SERVFAIL"),
+        (Rcode::NXDOMAIN, false, "NXDOMAIN"),
+        (Rcode::NOERROR, true, "NOERROR cut"),
+    ];
+    for (code, is_truncated, expected) in rows {
+        let mut found = MessageBuilder::new_vec();
+        found.header_mut().set_rcode(code);
+        found.header_mut().set_tc(is_truncated);
+        assert_eq!(outcome(joined(&first, ("db.example", 5), Some(&found.finish()))), expected);
+    }
+    assert_eq!(outcome(joined(&first, ("db.example", 5), None)), "SERVFAIL");
+    assert_eq!(outcome(joined(&question("db.prod", Rtype::CNAME), ("db.example", 5), None)), "NOERROR");
+    assert_eq!(outcome(fit_datagram(&first, vec![0; 513]).unwrap()), "NOERROR cut");
+}

@@ -19,6 +19,12 @@ const LOG_DRIVERS: [&str; 7] = ["json-file", "local", "syslog", "journald", "gel
 /// The host and its Docker, of which only one on this host can be asked for its disk.
 pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Error> {
     let about = client.info().await.map_err(explain)?;
+    let components = client.version().await.ok().and_then(|version| version.components).unwrap_or_default();
+    if components.iter().any(|component| component.name.starts_with("Podman")) {
+        tracing::warn!(
+            "Podman is not supported: tasks in network mode awsvpc and Fargate tasks fail to start; use Docker Engine"
+        );
+    }
     let minor = client.client_version().minor_version;
     let disk = if is_local { disk_use(client).await } else { None };
     Ok(Host {

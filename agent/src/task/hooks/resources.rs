@@ -11,6 +11,8 @@ use crate::runtime::{Launch, TaskLimits};
 /// next to nothing.
 const LEAST_SHARES: i64 = 2;
 const MOST_SHARES: i64 = 262_144;
+/// Soft and hard `nofile` limit on Fargate. Source: ECS API, `Ulimit`.
+const FARGATE_NOFILE: i32 = 65_535;
 
 /// The GPUs of one container: those of its task are dealt out in the order of the containers.
 fn share(
@@ -56,6 +58,22 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
     launch.memory_limit_mib = own.or(definition.memory_mib).filter(|mib| *mib > 0);
     launch.disk_limit_mib = definition.disk_mib;
     launch.gpu_ids = share(&context.task.desired().gpu_ids, &definition.containers, context.container);
+    let has_nofile = launch.definition.ulimits.iter().any(|limit| limit.name() == ecs::UlimitName::Nofile);
+    if context.task.desired().keeps_off_host && !has_nofile {
+        launch.definition.ulimits.push(fargate_nofile());
+    }
+}
+
+/// Capped at the agent's own hard limit: in a nested or rootless engine, a container that asks for more does not start.
+fn fargate_nofile() -> ecs::Ulimit {
+    let own = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    let limit =
+        own.and_then(|own| i32::try_from(own).ok()).map_or(FARGATE_NOFILE, |own| own.min(FARGATE_NOFILE));
+    ecs::Ulimit {
+        name: Some(ecs::UlimitName::Nofile.into()),
+        soft_limit: Some(limit),
+        hard_limit: Some(limit),
+    }
 }
 
 #[cfg(test)]

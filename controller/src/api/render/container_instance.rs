@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use berth_model::container_instance::ContainerInstance;
+use berth_model::instance_health::{Impairment, ProxyFault};
 use berth_model::plan::gpu;
 use berth_model::resource::PortSet;
 use berth_model::state::State;
+use berth_model::time::Timestamp;
 use berth_proto::ecs::v1 as pb;
 use pb::ContainerInstanceField;
 
@@ -112,17 +114,34 @@ fn attributes(instance: &ContainerInstance) -> Vec<pb::Attribute> {
 }
 
 fn health(instance: &ContainerInstance) -> pb::ContainerInstanceHealthStatus {
-    use pb::InstanceHealthCheckState as State;
-    let status = if instance.has_agent() { State::Ok } else { State::Impaired };
-    let changed_at = Some(instance.agent_ended_at.unwrap_or(instance.connected_at).to_message());
-    let connectivity = pb::InstanceHealthCheckResult {
-        r#type: Some(pb::InstanceHealthCheckType::AgentConnectivity.into()),
-        status: Some(status.into()),
-        status_reason: None,
-        last_updated: changed_at,
-        last_status_change: changed_at,
+    use pb::{InstanceHealthCheckState as State, InstanceHealthCheckType as Type};
+    let result =
+        |kind: Type, status: State, reason: Option<&str>, at: Timestamp| pb::InstanceHealthCheckResult {
+            r#type: Some(kind.into()),
+            status: Some(status.into()),
+            status_reason: reason.map(str::to_owned),
+            last_updated: Some(at.to_message()),
+            last_status_change: Some(at.to_message()),
+        };
+    let agent_changed_at = instance.agent_ended_at.unwrap_or(instance.connected_at);
+    let check = |kind, fault: Option<&str>, at| match fault {
+        _ if !instance.has_agent() => result(kind, State::InsufficientData, None, agent_changed_at),
+        Some(_) => result(kind, State::Impaired, fault, at),
+        None => result(kind, State::Ok, None, at),
     };
-    pb::ContainerInstanceHealthStatus { overall_status: Some(status.into()), details: vec![connectivity] }
+    let connectivity = if instance.has_agent() { State::Ok } else { State::Impaired };
+    let health = instance.health;
+    let runtime = health.checks.is_runtime_impaired.then_some(Impairment::Runtime.message());
+    let mut details = vec![
+        result(Type::AgentConnectivity, connectivity, None, agent_changed_at),
+        check(Type::ContainerRuntime, runtime, health.runtime_changed_at.unwrap_or(instance.registered_at)),
+    ];
+    // ECS has no check type for a proxy, and DAEMON is the closest.
+    let proxy = health.checks.proxy.map(ProxyFault::message);
+    details.extend(health.proxy_changed_at.map(|at| check(Type::Daemon, proxy, at)));
+    let overall =
+        if details.iter().all(|one| one.status() == State::Ok) { State::Ok } else { State::Impaired };
+    pb::ContainerInstanceHealthStatus { overall_status: Some(overall.into()), details }
 }
 
 // === impl Include ===

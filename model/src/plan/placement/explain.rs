@@ -189,7 +189,7 @@ impl Reason {
         match self {
             Self::Missing => "MISSING",
             Self::NotActive(_) => "INACTIVE",
-            Self::Disconnected => "AGENT",
+            Self::Disconnected | Self::Impaired(_) => "AGENT",
             Self::Attribute(_) | Self::Architecture { .. } => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
@@ -210,6 +210,7 @@ impl Reason {
             Self::Missing => "missing".to_owned(),
             Self::NotActive(status) => status.as_str().to_owned(),
             Self::Disconnected => "agent not connected".to_owned(),
+            Self::Impaired(impairment) => impairment.message().to_owned(),
             Self::Attribute(name) => format!("attribute {name} missing"),
             Self::Architecture { needed, .. } => format!("not {needed}"),
             Self::MemberOf(expression) => format!("memberOf {expression}"),
@@ -230,6 +231,7 @@ impl Reason {
             Self::Missing => "encountered error \"MISSING\"",
             Self::NotActive(_) => "encountered error \"INACTIVE\"",
             Self::Disconnected => "doesn't have the agent connected",
+            Self::Impaired(_) => "has the health status IMPAIRED",
             Self::Attribute(_) | Self::Architecture { .. } => "is missing an attribute required by your task",
             Self::MemberOf(_) => "encountered error \"MemberOf placement constraint unsatisfied.\"",
             Self::DistinctInstance => {
@@ -253,6 +255,7 @@ impl Reason {
             Self::Missing => "there is no such container instance".to_owned(),
             Self::NotActive(status) => format!("the container instance is {}", status.as_str()),
             Self::Disconnected => "its agent is not connected".to_owned(),
+            Self::Impaired(impairment) => format!("it is IMPAIRED: {}", impairment.message()),
             Self::Attribute(name) => format!("attribute {name} is missing"),
             Self::MemberOf(expression) => format!("memberOf {expression} does not hold"),
             Self::DistinctInstance => "it has a task of this group already".to_owned(),
@@ -273,7 +276,7 @@ impl Reason {
         match self {
             Self::DistinctInstance | Self::Full(_) | Self::Short(_) | Self::AwaitsDaemon(_) => 0,
             Self::Attribute(_) | Self::MemberOf(_) | Self::Architecture { .. } => 1,
-            Self::Disconnected => 2,
+            Self::Disconnected | Self::Impaired(_) => 2,
             Self::NotActive(_) => 3,
             Self::Missing => 4,
         }
@@ -291,6 +294,7 @@ impl Reason {
             Self::Missing
             | Self::NotActive(_)
             | Self::Disconnected
+            | Self::Impaired(_)
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::DistinctInstance

@@ -302,6 +302,7 @@ fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) 
         Reason::Missing => false,
         Reason::NotActive(status) => *status == instance.status && *status != InstanceStatus::Active,
         Reason::Disconnected => !instance.connected,
+        Reason::Impaired(_) => instance.health.checks.impairment().is_some(),
         Reason::Attribute(name) => !instance.has_attribute(name),
         Reason::MemberOf(_) | Reason::DistinctInstance | Reason::AwaitsDaemon(_) => true,
         Reason::Architecture { needed, .. } => {

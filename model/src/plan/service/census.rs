@@ -122,7 +122,11 @@ impl<'a> Census<'a> {
         if is_interrupted {
             self.interrupted.insert(task.id);
         }
-        let is_on_draining = is_interrupted || instance.status != InstanceStatus::Active;
+        // A hung runtime neither starts containers nor runs their health checks.
+        let is_stuck = instance.health.checks.is_runtime_impaired
+            && matches!(verdict.fitness, Fitness::Pending | Fitness::Warming)
+            && verdict.changes_at.is_none();
+        let is_on_draining = is_interrupted || is_stuck || instance.status != InstanceStatus::Active;
         let part = match verdict.fitness {
             _ if deployment != primary.id => Part::Old,
             _ if is_on_draining || self.replaced.contains(&task.id) => Part::Draining,

@@ -117,6 +117,13 @@ impl<'a> Round<'a> {
             let here = by_instance.remove(&instance.id).unwrap_or_default();
             match instance.status {
                 InstanceStatus::Active if !instance.connected => {}
+                // No replacement could start there, so what runs stays until the instance recovers.
+                InstanceStatus::Active if instance.health.checks.impairment().is_some() => {
+                    let running = u32::from(here.wanted().any(Task::is_running));
+                    survey.matching += running;
+                    survey.healthy += running;
+                    survey.settled += running;
+                }
                 InstanceStatus::Active if conditions.match_instance(self.view, instance) => {
                     survey.matching += 1;
                     survey.add(instance.id, &here);
@@ -148,7 +155,7 @@ impl<'a> Round<'a> {
             let here = by_instance.entry(task.instance).or_default();
             if task.desired == DesiredStatus::Stopped {
                 here.is_occupied |= task.observed.last_status <= TaskStatus::Running;
-                survey.is_leaving |= instance.connected;
+                survey.is_leaving |= view.awaits_stop(task);
                 continue;
             }
             let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);

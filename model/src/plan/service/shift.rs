@@ -241,7 +241,7 @@ impl Round<'_, '_> {
     fn clear(&mut self, record: &ServiceDeployment) -> Option<bool> {
         let staying = [Some(record.target), record.shift.before];
         let others = self.view.tasks_of(&self.service.key).filter(|task| {
-            !task.is_stopped() && self.view.is_reachable(task) && !staying.contains(&task.deployment())
+            !task.is_stopped() && self.view.awaits_stop(task) && !staying.contains(&task.deployment())
         });
         let others: Vec<&Task> = others.map(AsRef::as_ref).collect();
         if others.is_empty() {

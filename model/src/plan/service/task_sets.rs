@@ -86,7 +86,7 @@ fn alone(service: &Service, set: &TaskSet) -> Service {
 
 fn has_tasks(view: &State, service: &Service, id: DeploymentId) -> bool {
     let mut own = view.tasks_of(&service.key).filter(|task| task.deployment() == Some(id));
-    own.any(|task| !task.is_stopped() && view.is_reachable(task))
+    own.any(|task| !task.is_stopped() && view.awaits_stop(task))
 }
 
 /// Tasks of task sets that are gone.

@@ -18,6 +18,7 @@ mod bounds;
 mod crashes;
 mod daemon;
 mod events;
+mod impaired;
 mod lifecycle;
 mod lost;
 mod rolling;

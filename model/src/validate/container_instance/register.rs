@@ -117,6 +117,7 @@ fn offer(
         network,
         address: None,
         agent_ended_at: None,
+        health: Default::default(),
     };
     Ok((id, Command::RegisterInstance(Box::new(instance))))
 }

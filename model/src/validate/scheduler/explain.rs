@@ -185,6 +185,9 @@ fn location(view: &State, task: &Task) -> String {
     let waits = match status {
         TaskStatus::Stopped => task.stop_reason().map(|stop| stop.reason.to_string()),
         _ if !is_connected => Some("the agent of the instance is not connected".to_owned()),
+        _ if instance.is_some_and(|instance| instance.health.checks.is_runtime_impaired) => {
+            Some("the container runtime of the instance is not responding".to_owned())
+        }
         _ if task.desired == DesiredStatus::Stopped => {
             task.stop_reason().map(|stop| format!("to stop: {}", stop.reason))
         }

@@ -106,6 +106,21 @@ fn what_is_to_be_encrypted_goes_by_the_proxy_of_its_host_and_no_other_way() {
 }
 
 #[test]
+fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_time() {
+    let at = |seconds: i64| crate::time::Timestamp::from_unix_ms(seconds * 1_000);
+    let mut world = shop();
+    let (key, command) = create(&mut world, "web", &named(json!({}))).expect("admitted");
+    world.apply(command);
+    let kept = |world: &World, seconds| crate::handover::target_groups(&world.state, at(seconds)).len();
+    assert_eq!(kept(&world, 1), 0, "nothing was restored");
+    world.state.go_on_at(1_000, at(0));
+    assert_eq!([1, 119, 120].map(|seconds| kept(&world, seconds)), [1, 1, 0]);
+    let mut single = (**world.state.service(&key).unwrap()).clone();
+    single.bounds.maximum_percent = 100;
+    assert!(!crate::handover::is_in_progress(&world.state, &single, at(1)));
+}
+
+#[test]
 fn what_could_not_be_obeyed_is_refused() {
     let mut world = shop();
     let one = |change: Json| named(change);

@@ -124,6 +124,15 @@ impl Fleet {
         hosts.kill_engine(host).expect("kill an engine");
     }
 
+    /// Sends a signal to the engine of the agent's host.
+    ///
+    /// # Panics
+    /// On loopback.
+    pub fn signal_engine(&mut self, agent: usize, name: &str) {
+        let (hosts, host) = self.host(Member::Agent(agent));
+        hosts.signal_engine(host, name).expect("signal an engine");
+    }
+
     /// Starts it again, and waits until it answers.
     ///
     /// # Panics

@@ -72,6 +72,16 @@ impl Fleet {
         http::get(address.parse()?, "/metrics").await
     }
 
+    /// The body and the status code of a member's `/readyz`, requested on its own host.
+    ///
+    /// # Errors
+    /// When it does not respond.
+    pub fn readiness(&self, member: Member) -> Result<String> {
+        let address = self.seat(member).daemon.served("ops").context("it has no operator's port")?;
+        let curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "10", "--write-out", "%{http_code}"];
+        output(self.place(member)?.command().args(curl).arg(format!("http://{address}/readyz")))
+    }
+
     /// What a member keeps on its disk, in KiB.
     #[must_use]
     pub fn disk_kib(&self, member: Member) -> u64 {

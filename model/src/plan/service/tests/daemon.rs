@@ -236,3 +236,17 @@ fn where_an_instance_is_lost_no_task_is_missing() {
     world.come_to_rest();
     assert_eq!((world.shown(), world.service().desired_count), ((2, 0, 1), 2));
 }
+
+#[test]
+fn a_deployment_skips_an_impaired_instance_until_it_recovers() {
+    let mut world = world(percent(0, 100));
+    world.come_to_rest();
+    world.set_health(1, super::impaired::HUNG_RUNTIME);
+    let new = Some(world.deploy(|_| {}));
+    let updated = |world: &World| world.wanted().iter().filter(|task| task.deployment() == new).count();
+    world.come_to_rest();
+    assert_eq!((running(&world), updated(&world), world.service().steady), (3, 2, true));
+    world.set_health(1, crate::instance_health::Checks::default());
+    world.come_to_rest();
+    assert_eq!((running(&world), updated(&world)), (3, 3));
+}

@@ -1,0 +1,34 @@
+//! nftables rules that send new TCP connections to a substitute on this host while their usual server is down.
+
+use std::net::Ipv4Addr;
+
+use berth_model::discovery::connect::PROXY;
+
+use crate::program::run;
+
+/// A substitute. It listens at [`PROXY`], an address that every task may reach.
+pub(crate) struct Detour {
+    /// The nftables table that holds its rules.
+    pub(crate) table: &'static str,
+    /// The port on which it listens.
+    pub(crate) port: u16,
+}
+
+// === impl Detour ===
+
+impl Detour {
+    /// Atomically replaces the diverted destinations; none removes the table. Returns whether that worked.
+    pub(crate) async fn set(&self, destinations: &[(Ipv4Addr, u16)]) -> bool {
+        let Self { table, port } = self;
+        let mut script = format!("table ip {table}\ndelete table ip {table}\n");
+        if !destinations.is_empty() {
+            let pairs: Vec<_> =
+                destinations.iter().map(|(address, port)| format!("{address} . {port}")).collect();
+            let rule = format!("ip daddr . tcp dport {{ {} }} dnat to {PROXY}:{port}", pairs.join(", "));
+            // Before the rules of the endpoint (-110) and of Docker (-100).
+            let chain = |hook| format!("chain {hook} {{\ntype nat hook {hook} priority -115;\n{rule}\n}}\n");
+            script += &format!("table ip {table} {{\n{}{}}}\n", chain("prerouting"), chain("output"));
+        }
+        run("nft", &["-f", "-"], &script).await.is_ok()
+    }
+}

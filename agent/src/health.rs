@@ -1,0 +1,182 @@
+//! Health checks of this host's container runtime and proxy. The session reports the results.
+//!
+//! A component is impaired after a whole timeout without success. It recovers after several prompt successes in a row,
+//! so one that is merely slow does not flap.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::instance_health::Checks;
+use berth_process::presence::{self, Status};
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::agent::v1::HostHealth;
+use berth_proto::agent::v1::host_health::Proxy;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::limits::{PROXY_TIMEOUT, RUNTIME_TIMEOUT};
+use crate::pause::Pauses;
+use crate::runtime::Runtime;
+
+/// The pause between two checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Successes in a row, each within half the timeout, that end an impairment.
+const HEALTHY_THRESHOLD: u32 = 3;
+
+/// The current results.
+#[derive(Debug, Default)]
+pub struct Health {
+    current: Mutex<HostHealth>,
+    progress: Notify,
+}
+
+// === impl Health ===
+
+impl Health {
+    /// Runs the checks until the shutdown. `deployment` identifies the proxy.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        runtime: Arc<dyn Runtime>,
+        pauses: Arc<Pauses>,
+        deployment: String,
+        shutdown: &Shutdown,
+    ) {
+        let (health, token) = (Arc::clone(self), shutdown.token().clone());
+        shutdown.spawn("health checks", OnError::Shutdown, async move {
+            let checks = futures::future::join(
+                health.check_runtime(&*runtime, &pauses),
+                health.check_proxy(&deployment),
+            );
+            token.run_until_cancelled(checks).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+
+    pub(crate) fn current(&self) -> HostHealth {
+        *self.current.lock()
+    }
+
+    /// Why this host gets no new tasks, as an error.
+    pub(crate) fn readiness(&self) -> Result<(), String> {
+        Checks::from(self.current())
+            .impairment()
+            .map_or(Ok(()), |impairment| Err(impairment.message().to_owned()))
+    }
+
+    /// The session loop has sent a heartbeat or tried to connect.
+    pub(crate) fn note_progress(&self) {
+        self.progress.notify_one();
+    }
+
+    /// Completes once the session loop has made progress since the last call.
+    pub(crate) async fn progress(&self) {
+        self.progress.notified().await;
+    }
+
+    async fn check_runtime(&self, runtime: &dyn Runtime, pauses: &Pauses) {
+        let check = || async {
+            // One stuck container does not impair the host. A test container shows whether all of them are stuck.
+            runtime.probe().await.is_ok() && (!runtime.is_stalled() || pauses.try_container().await)
+        };
+        let report = |is_impaired: bool| {
+            let was_impaired = std::mem::replace(&mut self.current.lock().is_runtime_impaired, is_impaired);
+            match (was_impaired, is_impaired) {
+                (false, true) => {
+                    tracing::warn!("the container runtime is not responding; this host gets no new tasks")
+                }
+                (true, false) => tracing::info!("the container runtime has recovered"),
+                _ => {}
+            }
+        };
+        monitor(RUNTIME_TIMEOUT, check, report).await;
+    }
+
+    async fn check_proxy(&self, deployment: &str) {
+        // A host need not have a proxy.
+        while presence::check(deployment, INTERVAL).await == Status::Absent {
+            sleep(INTERVAL).await;
+        }
+        let last = Mutex::new(Status::Healthy);
+        let check = || async {
+            let status = presence::check(deployment, PROXY_TIMEOUT / 2).await;
+            *last.lock() = status;
+            status == Status::Healthy
+        };
+        let report = |is_impaired: bool| {
+            let proxy = match *last.lock() {
+                _ if !is_impaired => Proxy::Unspecified,
+                Status::Healthy => return,
+                Status::Unresponsive => Proxy::Unresponsive,
+                Status::Absent => Proxy::Stopped,
+            };
+            if proxy != self.current().proxy() {
+                self.current.lock().set_proxy(proxy);
+                match proxy {
+                    Proxy::Unspecified => tracing::info!("berth-proxy has recovered"),
+                    Proxy::Unresponsive => {
+                        tracing::warn!("berth-proxy is not responding; this host gets no new tasks")
+                    }
+                    Proxy::Stopped => tracing::info!("berth-proxy is no longer running on this host"),
+                }
+            }
+        };
+        monitor(PROXY_TIMEOUT, check, report).await;
+    }
+}
+
+/// Repeats `check` for ever, and tells `report` whether the component is impaired.
+async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> F, report: impl Fn(bool)) {
+    let mut successes = 0;
+    loop {
+        let mut success = pin!(async {
+            while !check().await {
+                sleep(INTERVAL).await;
+            }
+        });
+        // Counted in steps, so that time in which the agent itself was suspended does not count.
+        let mut waited = Duration::ZERO;
+        while timeout(INTERVAL, &mut success).await.is_err() {
+            waited += INTERVAL;
+            if waited >= limit {
+                report(true);
+            }
+        }
+        successes = if waited < limit / 2 { HEALTHY_THRESHOLD.min(successes + 1) } else { 0 };
+        if successes == HEALTHY_THRESHOLD {
+            report(false);
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The changes of status when the checks take these many seconds. A negative number is an error.
+    async fn changes(script: &[i64]) -> Vec<bool> {
+        let (script, seen) = (Mutex::new(script.iter().copied()), Mutex::new(vec![false]));
+        let check = || async {
+            let seconds = script.lock().next().unwrap_or(0);
+            let _ = timeout(Duration::from_secs(seconds.unsigned_abs()), std::future::pending::<()>()).await;
+            seconds >= 0
+        };
+        let running = monitor(RUNTIME_TIMEOUT, check, |is_impaired| seen.lock().push(is_impaired));
+        timeout(Duration::from_secs(1_000), running).await.unwrap_err();
+        let mut seen = seen.into_inner();
+        seen.dedup();
+        seen.split_off(1)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_runtime_is_impaired_once_and_a_slow_one_never() {
+        assert!(changes(&[15, 19, 0, 17, 19]).await.is_empty(), "slow");
+        assert!(changes(&[-1; 4]).await.is_empty(), "restarted");
+        assert_eq!(changes(&[100]).await, [true, false], "hung");
+        assert_eq!(changes(&[-1; 10]).await, [true, false], "down");
+        assert_eq!(changes(&[21, 19, 19, 19, 21, 0, 0, 21]).await, [true, false], "close to the timeout");
+    }
+}

@@ -1,0 +1,143 @@
+//! Service Connect while this host has no working proxy.
+//!
+//! New connections to the endpoints are diverted here and relayed to a task, so dynamic ports and cached addresses keep
+//! working. The relay admits the same clients as the proxy. Endpoints with TLS come without instances and are never relayed.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use berth_model::discovery::connect::PROXY;
+use berth_model::network::Block;
+use berth_process::presence::{self, Status};
+use berth_process::shutdown::OnError;
+use berth_proto::agent::v1 as wire;
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::answer::chosen;
+use super::serve::Resolver;
+use crate::detour::Detour;
+use crate::endpoint::NAMES_PORT;
+use crate::limits::RELAYED_CONNECTIONS;
+
+/// The same reserved port as the resolver's, at another address of this host.
+const DETOUR: Detour = Detour { table: "berth-relay", port: NAMES_PORT };
+/// How long the proxy may be absent or unresponsive before the relay takes over. A restart is shorter.
+const TAKEOVER: Duration = Duration::from_secs(3);
+/// The pause between two checks of the proxy, and after a failure to listen.
+const POLL: Duration = Duration::from_millis(500);
+/// How often active rules are written again, in case a firewall reload removed them.
+const REFRESH: Duration = Duration::from_secs(10);
+/// How long a task may take to accept before the next is tried. Allows one retransmitted SYN.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Idle time before the kernel probes a peer.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+/// Diverts the endpoints whenever the proxy fails its health check.
+pub(super) async fn watch_proxy(resolver: &Resolver, deployment: &str) -> Infallible {
+    let (mut healthy_at, mut applied, mut applied_at) = (None, None, Instant::now());
+    loop {
+        if presence::check(deployment, TAKEOVER).await == Status::Healthy {
+            healthy_at = Some(Instant::now());
+        }
+        let has_proxy = healthy_at.is_some_and(|at| at.elapsed() < TAKEOVER);
+        resolver.has_proxy.store(has_proxy, Ordering::Relaxed);
+        let wanted = if has_proxy { Vec::new() } else { resolver.table().endpoints() };
+        let is_due =
+            applied.as_ref() != Some(&wanted) || !wanted.is_empty() && applied_at.elapsed() >= REFRESH;
+        if is_due && DETOUR.set(&wanted).await {
+            (applied, applied_at) = (Some(wanted), Instant::now());
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Removes the rules.
+pub(super) async fn remove() {
+    DETOUR.set(&[]).await;
+}
+
+/// Relays the diverted connections.
+pub(super) async fn serve(resolver: &Arc<Resolver>) -> Infallible {
+    let permits = Arc::new(Semaphore::new(RELAYED_CONNECTIONS));
+    loop {
+        if let Ok(listener) = TcpListener::bind((PROXY, DETOUR.port)).await {
+            while let Ok((client, SocketAddr::V4(peer))) = listener.accept().await {
+                let (permit, shared) = (Arc::clone(&permits).acquire_owned().await, Arc::clone(resolver));
+                resolver.scope.spawn("relayed connection", OnError::Log, async move {
+                    // The client sees an error as a closed connection.
+                    let _ = relay(&shared, client, *peer.ip()).await;
+                    drop(permit);
+                    Ok::<(), Infallible>(())
+                });
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+async fn relay(resolver: &Resolver, mut client: TcpStream, peer: Ipv4Addr) -> io::Result<()> {
+    let endpoint = sockopt::ip_original_dst(&client)?;
+    for target in targets(resolver, (*endpoint.ip(), endpoint.port()), peer) {
+        let Ok(Ok(mut task)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await else { continue };
+        for stream in [&client, &task] {
+            stream.set_nodelay(true)?;
+            sockopt::set_socket_keepalive(stream, true)?;
+            sockopt::set_tcp_keepidle(stream, KEEP_ALIVE)?;
+        }
+        return tokio::io::copy_bidirectional(&mut client, &mut task).await.map(drop);
+    }
+    Ok(())
+}
+
+/// The tasks to try for a client, in random order; none if it may not connect.
+fn targets(resolver: &Resolver, endpoint: (Ipv4Addr, u16), peer: Ipv4Addr) -> Vec<(Ipv4Addr, u16)> {
+    let table = resolver.table();
+    let entry =
+        table.behind(endpoint).filter(|entry| entry.relay.as_ref().is_some_and(|relay| admits(relay, peer)));
+    let instances = entry.map(|entry| chosen(entry, resolver.entropy.u64())).unwrap_or_default();
+    instances.iter().filter_map(|one| Some((one.v4?, one.port))).collect()
+}
+
+fn admits(relay: &wire::NameRelay, peer: Ipv4Addr) -> bool {
+    let is_in = |blocks: &[String]| {
+        blocks.iter().any(|block| block.parse().is_ok_and(|block: Block| block.contains(peer)))
+    };
+    (!relay.is_restricted || is_in(&relay.sources)) && !is_in(&relay.barred)
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_process::entropy::Entropy;
+
+    use super::*;
+
+    #[test]
+    fn security_groups_apply_to_relayed_clients() {
+        let (sources, barred) = (vec!["10.1.0.0/16".to_owned()], vec!["10.1.0.9/32".to_owned()]);
+        let name = wire::Name {
+            endpoint: "169.254.176.7".to_owned(),
+            relay: Some(wire::NameRelay { port: 80, is_restricted: true, sources, barred }),
+            instances: vec![wire::NamedInstance {
+                address: "10.0.0.1".to_owned(),
+                port: 32_768,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let resolver =
+            Resolver::new(&wire::Names { names: vec![name], ..Default::default() }, Entropy::seeded(1));
+        let found =
+            |port, peer: [u8; 4]| targets(&resolver, (Ipv4Addr::new(169, 254, 176, 7), port), peer.into());
+        assert_eq!(found(80, [10, 1, 0, 2]), [(Ipv4Addr::new(10, 0, 0, 1), 32_768)]);
+        for (port, peer) in [(81, [10, 1, 0, 2]), (80, [10, 2, 0, 2]), (80, [10, 1, 0, 9])] {
+            assert_eq!(found(port, peer), [], "{port} {peer:?}");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The controller's probe for systemd's watchdog. It needs neither a leader nor a quorum.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Consensus;
+use crate::budget::Space;
+
+/// How often a probe that has not completed checks for a full disk.
+const DISK_POLL: Duration = Duration::from_secs(1);
+
+// === impl Consensus ===
+
+impl Consensus {
+    /// Completes once Raft's main loop has responded and the state machine is current or has advanced.
+    /// Also completes if the disk of `directory` is full: writes wait on purpose then, and a restart would not help.
+    pub(crate) async fn shows_progress(self, directory: Option<PathBuf>) {
+        let mut probe = std::pin::pin!(async {
+            let applied = self.view().revision();
+            // Either call fails only if consensus has stopped, which ends the process.
+            if let Ok(Some(committed)) = self.raft().with_raft_state(|state| state.committed).await {
+                let _ = self.feed().wait_for_revision(committed.index.min(applied + 1)).await;
+            }
+        });
+        let is_full =
+            || directory.as_deref().is_some_and(|path| Space::of(path).is_ok_and(Space::is_used_up));
+        while tokio::time::timeout(DISK_POLL, &mut probe).await.is_err() && !is_full() {}
+    }
+}

@@ -1,0 +1,27 @@
+//! Shows systemd and the agent of this host that the proxy is not hung.
+
+use std::convert::Infallible;
+
+use berth_process::presence;
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_process::watchdog::Watchdog;
+
+use crate::traffic::Traffic;
+
+/// Responds to both for as long as the routes can be read and every client thread runs.
+pub(crate) fn start(traffic: &Traffic, deployment: String, region: Option<String>, shutdown: &Shutdown) {
+    let (traffic, token) = (traffic.clone(), shutdown.token().clone());
+    let probe = move || {
+        let traffic = traffic.clone();
+        async move {
+            drop(traffic.routes());
+            traffic.threads().ping().await;
+        }
+    };
+    let watched = probe.clone();
+    Watchdog::start(shutdown).require(move || Box::pin(watched()));
+    shutdown.spawn("liveness", OnError::Shutdown, async move {
+        token.run_until_cancelled(presence::respond(&deployment, region.as_deref(), probe)).await;
+        Ok::<(), Infallible>(())
+    });
+}

@@ -1,0 +1,138 @@
+//! Hosts on which one component hangs or is down while the others run.
+
+use anyhow::{Result, ensure};
+use berth_proto::ecs::v1::NetworkMode;
+use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
+use berth_tests::harness::http::ask;
+use berth_tests::harness::require_hosts;
+use berth_tests::harness::wait::until;
+
+use super::{LATER, SOON, deploy};
+
+async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) -> Result<()> {
+    let output = fleet.berth(arguments).await?;
+    ensure!(output.contains(text), "{output}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_avoids_a_frozen_engine_and_the_host_recovers() {
+    if !require_hosts() {
+        return;
+    }
+    let fault = "the container runtime is not responding";
+    let mut fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
+    fleet.allow(fault);
+    fleet.allow_disturbance();
+    deploy(&fleet, "web", 2).await;
+    let tasks = fleet.running("web", 2).await.unwrap();
+    let old = tasks.iter().find(|task| fleet.agent_of(task).unwrap() == 0).unwrap().task_arn();
+    fleet.signal_engine(0, "STOP");
+    fleet.register("web", "2", &[]).await.unwrap();
+    fleet.deploy_newest("web").await.unwrap();
+    until("the deployment completes on the other host", LATER, async || {
+        ensure!(fleet.api().service("web").await?.deployments.len() == 1);
+        ensure!(fleet.containers(1)?.len() == 2);
+        Ok(())
+    })
+    .await;
+    assert_eq!(fleet.api().task(old).await.unwrap().last_status(), "STOPPING");
+    shows(&fleet, &["instance", "list"], "IMPAIRED").await.unwrap();
+    shows(&fleet, &["instance", "describe", fleet.instance(0)], fault).await.unwrap();
+    shows(&fleet, &["service", "explain", "web"], fault).await.unwrap();
+    assert_eq!(fleet.readiness(Member::Agent(0)).unwrap(), format!("{fault}\n503"));
+
+    fleet.signal_engine(0, "CONT");
+    until("the host recovers", SOON, async || {
+        ensure!(fleet.api().task(old).await?.last_status() == "STOPPED");
+        ensure!(!fleet.berth(&["instance", "list"]).await?.contains("IMPAIRED"));
+        Ok(())
+    })
+    .await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn service_connect_reaches_dynamic_ports_while_the_proxy_is_frozen_or_dead() {
+    if !require_hosts() {
+        return;
+    }
+    let fault = "berth-proxy is not responding";
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    fleet.allow(fault);
+    let client = fleet.build_client("e2e/names/ask.c").unwrap();
+    let mut proxy = fleet.start_proxy_beside(0).await.unwrap();
+    fleet.meet_in("shop").await.unwrap();
+    fleet.make_balancer("shop").await.unwrap();
+    fleet.register_named("api", NetworkMode::Bridge).await.unwrap();
+    fleet.create_named("api", 1, None).await.unwrap();
+    let task = until("the task runs", SOON, async || fleet.running("api", 1).await).await.remove(0);
+    let responds = async |is_relayed: bool| {
+        ensure!(fleet.traces(0)?.iter().any(|line| line.contains("berth-relay")) == is_relayed);
+        ensure!(fleet.ask(&task, &client, "api", 1)?.failures == 0);
+        Ok(())
+    };
+    until("the proxy serves", SOON, async || responds(false).await).await;
+    proxy.signal("STOP");
+    until("the relay replaces a frozen proxy", SOON, async || responds(true).await).await;
+    until("it is reported", SOON, async || shows(&fleet, &["lb", "describe", "shop"], fault).await).await;
+    proxy.signal("CONT");
+    until("the proxy serves again", SOON, async || responds(false).await).await;
+    proxy.kill();
+    until("the relay replaces a dead proxy", SOON, async || responds(true).await).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_outlive_the_agent_while_no_controller_runs() {
+    if !require_hosts() {
+        return;
+    }
+    let (agent, variable) = (Member::Agent(0), "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    fleet.register_with_role("web", "web-role").await.unwrap();
+    fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();
+    let tasks = until("the task runs", SOON, async || fleet.running("web", 1).await).await;
+    let endpoint = fleet.endpoint(&tasks[0]).unwrap();
+    let credentials = async || ask(endpoint, variable, "", None).await;
+    let first = until("the task responds", SOON, &credentials).await;
+    assert_eq!(first.0, 200);
+
+    fleet.kill(Member::Controller(0));
+    fleet.stop(agent).await;
+    assert_eq!(credentials().await.unwrap(), first, "while the agent is stopped");
+    assert_eq!(ask(endpoint, variable, "0", None).await.unwrap().0, 503, "a wrong id gets none");
+    fleet.start(agent).await;
+    assert_eq!(ask(endpoint, variable, "0", None).await.unwrap().0, 400, "the agent serves again");
+    assert_eq!(credentials().await.unwrap(), first);
+    fleet.kill(agent);
+    assert_eq!(until("they are served after a crash", SOON, &credentials).await, first);
+    fleet.start(Member::Controller(0)).await;
+    fleet.start(agent).await;
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_drops_its_sessions() {
+    let mut fleet = Fleet::builder().controllers(1).spare_controllers(1).agents(1).simulated().start().await;
+    fleet.allow("no leader hears this controller");
+    fleet.allow_disturbance();
+    let proxy = fleet.start_proxy("proxy").await.unwrap();
+    let logged = |fleet: &Fleet, text: &str| {
+        ensure!(fleet.log(Member::Controller(0)).contains(text));
+        Ok(())
+    };
+    until("the proxy connects", SOON, async || logged(&fleet, "a proxy's session began")).await;
+    fleet.start(Member::Controller(1)).await;
+    until("both vote", SOON, async || super::recovery::voters(&fleet, 2).await).await;
+    fleet.kill(Member::Controller(1));
+    for text in ["an agent's session ended", "a proxy's session ended"] {
+        until(text, SOON, async || logged(&fleet, text)).await;
+    }
+    fleet.start(Member::Controller(1)).await;
+    fleet.leader().await;
+    deploy(&fleet, "web", 1).await;
+    drop(proxy);
+    fleet.finish().await;
+}
