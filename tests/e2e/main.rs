@@ -35,6 +35,8 @@ mod recovery;
 mod rollback;
 mod scaling;
 mod scheduling;
+mod shop;
+mod software;
 mod storage;
 mod task_network;
 mod task_sets;

@@ -21,6 +21,7 @@ pub mod probe;
 pub mod registry;
 pub mod requirement;
 pub mod slot;
+pub mod software;
 pub mod wait;
 pub mod watchdog;
 

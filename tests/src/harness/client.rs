@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Does something over and over.
-    fn start(mut turn: impl FnMut() -> Result<()> + Send + 'static) -> Self {
+    pub fn start(mut turn: impl FnMut() -> Result<()> + Send + 'static) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&ends);
         let thread = std::thread::spawn(move || {
@@ -136,7 +136,11 @@ pub fn read(at: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>)
     exchange(at, ("GET", path), kept)
 }
 
-fn exchange(
+/// Sends a request with any method, and returns the body of the response.
+///
+/// # Errors
+/// When there is no response, or its status is not 200.
+pub fn exchange(
     at: SocketAddr,
     (method, path): (&str, &str),
     kept: &mut Option<BufReader<TcpStream>>,

@@ -335,10 +335,15 @@ fn load_images(engine: &Engine) -> Result<()> {
     if Engine::local().has_image(SHELL_IMAGE) {
         images.push(SHELL_IMAGE);
     }
+    copy_images(&images, engine)
+}
+
+/// Copies images from the machine's own engine, unless `engine` has them all.
+pub(super) fn copy_images(images: &[&str], engine: &Engine) -> Result<()> {
     if images.iter().all(|image| engine.has_image(image)) {
         return Ok(());
     }
-    let mut save = Engine::local().command(&[&["save"], images.as_slice()].concat());
+    let mut save = Engine::local().command(&[&["save"], images].concat());
     let mut save = save.stdout(Stdio::piped()).spawn().context("start docker save")?;
     let archive = save.stdout.take().context("docker save has no output")?;
     let mut load: Command = engine.command(&["load", "--quiet"]);

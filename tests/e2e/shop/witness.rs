@@ -1,0 +1,91 @@
+//! What observes the shop from outside Berth: a client that records acknowledged orders, and a watcher of the engines.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use berth_tests::harness::client::{Client, exchange, read};
+use berth_tests::harness::engine::Engine;
+use berth_tests::harness::wait::until;
+use parking_lot::Mutex;
+
+use crate::LATER;
+
+/// Leaves most of the processors to the cluster.
+const PACE: Duration = Duration::from_millis(200);
+
+pub(super) struct Witness {
+    pub(super) proxies: Vec<SocketAddr>,
+    acknowledged: Arc<Mutex<BTreeSet<usize>>>,
+    writer: Client,
+    watcher: Client,
+}
+
+/// The running PostgreSQL containers, each with the number of its engine.
+pub(super) fn databases(engines: &[Engine]) -> Result<BTreeSet<(usize, String)>> {
+    let mut found = BTreeSet::new();
+    for (host, engine) in engines.iter().enumerate() {
+        let running = engine.running("com.amazonaws.ecs.container-name=db")?;
+        found.extend(running.into_iter().map(|container| (host, container.id)));
+    }
+    Ok(found)
+}
+
+// === impl Witness ===
+
+impl Witness {
+    pub(super) fn start(proxies: Vec<SocketAddr>, engines: Vec<Engine>) -> Self {
+        let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
+        let (record, addresses, mut id) = (Arc::clone(&acknowledged), proxies.clone(), 0);
+        let writer = Client::start(move || {
+            std::thread::park_timeout(PACE);
+            id += 1;
+            exchange(addresses[id % addresses.len()], ("PUT", &format!("/orders/{id}")), &mut None)?;
+            record.lock().insert(id);
+            Ok(())
+        });
+        let watcher = Client::start(move || {
+            std::thread::park_timeout(PACE);
+            let mut running = databases(&engines)?;
+            if running.len() > 1 {
+                // Engines are queried in turn. Containers that are in both passes did run at the same time.
+                running = &running & &databases(&engines)?;
+            }
+            ensure!(running.len() <= 1, "two databases are running: {running:?}");
+            Ok(())
+        });
+        Self { proxies, acknowledged, writer, watcher }
+    }
+
+    /// Waits until orders are accepted again. The database then has to hold every order that was ever acknowledged.
+    pub(super) async fn verify(&self, step: &str) {
+        let before = self.acknowledged.lock().len();
+        let (acknowledged, stored) = until(&format!("orders are accepted after {step}"), LATER, async || {
+            let acknowledged = self.acknowledged.lock().clone();
+            ensure!(acknowledged.len() >= before + 6, "{} new orders", acknowledged.len() - before);
+            Ok((acknowledged, ids(self.proxies[0], "/orders")?))
+        })
+        .await;
+        assert_eq!(&acknowledged - &stored, BTreeSet::new(), "orders were lost in {step}");
+    }
+
+    /// Checks that the worker shipped every order, and that there never were two databases.
+    pub(super) async fn finish(self) {
+        drop(self.writer.finish());
+        let acknowledged = self.acknowledged.lock().clone();
+        until("the worker ships every order", LATER, async || {
+            let waiting = &acknowledged - &ids(self.proxies[0], "/shipped")?;
+            ensure!(waiting.is_empty(), "not shipped: {waiting:?}");
+            Ok(())
+        })
+        .await;
+        let watched = self.watcher.finish();
+        assert!(watched.answers > 0 && watched.failures.is_empty(), "{watched:?}");
+    }
+}
+
+fn ids(proxy: SocketAddr, path: &str) -> Result<BTreeSet<usize>> {
+    Ok(serde_json::from_str(&read(proxy, path, &mut None)?)?)
+}
