@@ -1,50 +1,45 @@
 //! Certificates from an ACME server: ordered, proven and renewed by the leader. Source: RFC 8555.
 //!
 //! The server asks the hosts of a certificate for a proof, over HTTP. It is in the state and in the table of all proxies, so whichever is asked
-//! knows it; the server is called once they say so. Nothing else is remembered: a new leader begins an order anew.
+//! knows it; the server is called once they say so. A new leader begins an order anew, but not before the server's last `Retry-After`.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use berth_model::acm::{self, Certificate, seal_of};
+use berth_model::acm::{self, Certificate, Failure, seal_of};
 use berth_model::command::{Command, Rejection};
 use berth_model::id::Region;
-use berth_model::state::State;
 use berth_model::time::Timestamp;
 use berth_model::wire::Wire;
 use berth_process::entropy::Entropy;
 use berth_process::net::Web;
 use berth_process::shutdown::Shutdown;
 use berth_process::telemetry::chain;
-use http::Request;
-use http_body_util::BodyExt as _;
-use hyper::body::Bytes;
+use futures::FutureExt as _;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient, Identifier, Key,
-    NewOrder, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewOrder, Order,
+    OrderStatus, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use self::account::Accounts;
+use self::client::Client;
 use crate::api::acm::read::fit;
 use crate::api::auth::SealingKey;
 use crate::feed::Feed;
+use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
 use crate::proposer::{ProposeError, Proposer};
 use crate::traffic::Heard;
-use crate::web;
 
-/// How often it is looked whether a certificate is due.
-const LOOK: Duration = Duration::from_secs(1);
+mod account;
+mod client;
+mod renewal;
+mod schedule;
 
-/// How long until a failed order is repeated: at first, and at most. Servers refuse whoever fails too often.
-const RETRY: Duration = Duration::from_secs(60);
-const MOST_RETRY: Duration = Duration::from_secs(60 * 60);
+pub use account::{BindingError, read_binding};
 
 /// How long proxies may take to know a proof. Without any the server finds nobody, and says so.
 const SPREAD: Duration = Duration::from_secs(10);
@@ -56,14 +51,13 @@ const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90)
 /// How often a change is decided again when somebody else changes the same certificate.
 const RACES: usize = 5;
 
-/// What the private key of the account is sealed for.
-const ACCOUNT: &str = "acme account";
-
 /// Who has certificates issued. Cheap to clone.
 #[derive(Clone)]
 pub struct Issuer {
     /// URL of the server's directory.
     pub directory: String,
+    /// Credentials for external account binding, if the server requires it.
+    pub binding: Option<Arc<ExternalAccountKey>>,
     /// How it is asked.
     pub web: Web,
     /// Under which private keys are kept.
@@ -80,19 +74,23 @@ type At = (Option<Region>, String);
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("the ACME server refuses")]
+    #[error("the request to the ACME server failed")]
     Server(#[from] instant_acme::Error),
-    #[error("the server does not take a proof over HTTP for {0}")]
+    #[error("the ACME server offers no HTTP-01 challenge for {0}")]
     NoChallenge(String),
-    #[error("the order is {0:?}: the server did not find the proof at the hosts")]
-    NotProven(OrderStatus),
-    #[error("the request for a certificate cannot be made")]
+    #[error("domain validation failed: {0}")]
+    NotProven(String),
+    #[error("cannot create the certificate signing request")]
     Request(#[from] rcgen::Error),
     #[error("the certificate cannot be used: {0}")]
     Unusable(String),
-    #[error("it cannot be kept")]
+    #[error("cannot store the certificate")]
     Propose(#[from] ProposeError),
-    #[error("nobody wants it any more")]
+    #[error("the order did not complete within {ACME_ORDER_TIMEOUT:?}")]
+    Timeout,
+    #[error("the ACME client failed; check the URLs of the server's directory")]
+    Panic,
+    #[error("the certificate was deleted")]
     Gone,
 }
 
@@ -101,19 +99,13 @@ struct Issuing {
     issuer: Issuer,
     feed: Feed,
     proposer: Proposer,
+    accounts: Accounts,
 }
 
-/// Asks servers on behalf of the library.
-struct Browser(Web);
-
-// === impl Error ===
-
-impl Error {
-    /// Whether the server wants to be asked the same again. Source: RFC 8555, section 6.5.
-    fn is_passing(&self) -> bool {
-        let Self::Server(instant_acme::Error::Api(problem)) = self else { return false };
-        problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:badNonce")
-    }
+/// Whether the server responded with this problem type. Source: RFC 8555, section 6.7.
+fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
+    let instant_acme::Error::Api(problem) = error else { return false };
+    problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
 }
 
 // === impl Issuer ===
@@ -121,8 +113,9 @@ impl Error {
 impl Issuer {
     /// Gets what is due, for as long as this controller leads.
     pub(crate) async fn run(self, feed: Feed, proposer: Proposer, epoch: Shutdown) -> Result<(), Infallible> {
-        let (issuing, token) = (Issuing { issuer: self, feed, proposer }, epoch.token().clone());
-        token.run_until_cancelled_owned(issuing.go_on()).await;
+        let (issuing, token) =
+            (Issuing { issuer: self, feed, proposer, accounts: Accounts::default() }, epoch.token().clone());
+        token.run_until_cancelled_owned(schedule::run(&issuing)).await;
         Ok(())
     }
 }
@@ -130,44 +123,39 @@ impl Issuer {
 // === impl Issuing ===
 
 impl Issuing {
-    /// Looks for what is due, for ever.
-    async fn go_on(self) {
-        // When a certificate is tried again, and how long it is waited after that.
-        let mut later: BTreeMap<At, (Instant, Duration)> = BTreeMap::new();
-        loop {
-            let due = self.due();
-            later.retain(|at, _| due.contains(at));
-            for at in due {
-                let known = later.get(&at).copied();
-                if known.is_some_and(|(when, _)| when > Instant::now()) {
-                    continue;
-                }
-                if let Err(error) = Box::pin(self.issue(&at)).await {
-                    tracing::warn!(certificate = at.1, error = %chain(&error), "a certificate is not issued; trying again");
-                    let wait = known.map_or(RETRY, |(_, wait)| (wait * 2).min(MOST_RETRY));
-                    let until = if error.is_passing() { LOOK } else { wait };
-                    later.insert(at, (Instant::now() + until, wait));
-                }
-            }
-            sleep(LOOK).await;
-        }
+    fn client(&self) -> Client {
+        Client::new(self.issuer.web.clone(), self.proposer.clone())
     }
 
-    fn due(&self) -> Vec<At> {
-        let (view, now) = (self.feed.view(), self.proposer.now());
-        let of_region = |region: &State| {
-            let due = region.certificates().filter(|certificate| certificate.is_due(now));
-            due.map(|one| (region.region().cloned(), one.id.clone())).collect::<Vec<At>>()
+    /// Orders a certificate once, and records why that failed if it did.
+    async fn attempt(&self, at: &At, client: &Client) -> Result<(), Error> {
+        // The library panics on a malformed URL in the server's directory.
+        let order = AssertUnwindSafe(Box::pin(self.issue(at, client))).catch_unwind();
+        let error = match timeout(ACME_ORDER_TIMEOUT, order).await {
+            Ok(Ok(Ok(()) | Err(Error::Gone))) => return Ok(()),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_panic)) => Error::Panic,
+            Err(_elapsed) => Error::Timeout,
         };
-        view.every_region().flat_map(of_region).collect()
+        let reason: String = chain(&error).to_string().chars().take(ACME_REASON_CHARS).collect();
+        tracing::warn!(certificate = at.1, error = reason, "cannot issue a certificate; will retry");
+        let failure = Failure { reason, retry_after: client.retry_after() };
+        let stored = self.change(at, |certificate, _| {
+            certificate.request.get_or_insert_default().failure = Some(failure.clone());
+        });
+        // It is rejected until every controller has been upgraded.
+        if let Err(error) = stored.await {
+            tracing::debug!(certificate = at.1, error = %chain(&error), "cannot store a failure reason");
+        }
+        Err(error)
     }
 
-    async fn issue(&self, at: &At) -> Result<(), Error> {
+    async fn issue(&self, at: &At, client: &Client) -> Result<(), Error> {
         let certificate = self.find(at).ok_or(Error::Gone)?;
         let names = certificate.request.clone().unwrap_or_default().names;
-        let account = self.account(at).await?;
+        let account = self.account(at, client).await?;
         let identifiers: Vec<Identifier> = names.iter().cloned().map(Identifier::Dns).collect();
-        let mut order = account.new_order(&NewOrder::new(&identifiers)).await?;
+        let mut order = new_order(&account, &identifiers, &certificate, client).await?;
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
@@ -183,7 +171,7 @@ impl Issuing {
         }
         let status = order.poll_ready(&PATIENCE).await?;
         if status != OrderStatus::Ready {
-            return Err(Error::NotProven(status));
+            return Err(Error::NotProven(validation_error(&mut order).await));
         }
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(names)?;
@@ -199,42 +187,13 @@ impl Issuing {
             certificate.chain_pem.clone_from(&read.chain_pem);
             certificate.sealed_key.clone_from(&sealed_key);
             certificate.imported_at = now;
-            certificate.request.get_or_insert_default().proofs.clear();
+            let request = certificate.request.get_or_insert_default();
+            request.proofs.clear();
+            request.failure = None;
         })
         .await?;
         tracing::info!(certificate = at.1, "a certificate was issued");
         Ok(())
-    }
-
-    fn known_account(&self, at: &At) -> Option<PrivatePkcs8KeyDer<'static>> {
-        let view = self.feed.view().in_region(at.0.as_ref());
-        let mut requests = view.certificates().filter_map(|certificate| certificate.request.as_ref());
-        requests.find_map(|request| {
-            let opened = self.issuer.key.unseal(ACCOUNT, &request.sealed_account)?;
-            STANDARD.decode(opened).ok().map(PrivatePkcs8KeyDer::from)
-        })
-    }
-
-    /// The account with the server: the one that another certificate of the region was got with, or a new one.
-    async fn account(&self, at: &At) -> Result<Account, Error> {
-        let known = self.known_account(at);
-        let (key, der) = match known {
-            Some(der) => (Key::from_pkcs8_der(der.clone_key())?, der),
-            None => Key::generate_pkcs8()?,
-        };
-        let sealed =
-            self.issuer.key.seal(ACCOUNT, &STANDARD.encode(der.secret_pkcs8_der()), &self.issuer.entropy);
-        self.change(at, |certificate, _| {
-            let request = certificate.request.get_or_insert_default();
-            if request.sealed_account.is_empty() {
-                request.sealed_account.clone_from(&sealed);
-            }
-        })
-        .await?;
-        let builder = Account::builder_with_http(Box::new(Browser(self.issuer.web.clone())));
-        let made =
-            builder.create_from_key((key, PrivateKeyDer::Pkcs8(der)), self.issuer.directory.clone()).await?;
-        Ok(made.0)
     }
 
     /// Has all proxies know a proof.
@@ -295,28 +254,39 @@ impl Issuing {
     }
 }
 
+/// A renewal names the certificate that it replaces, if the server accepts that. Source: RFC 9773, section 5.
+async fn new_order(
+    account: &Account,
+    identifiers: &[Identifier],
+    current: &Certificate,
+    client: &Client,
+) -> Result<Order, instant_acme::Error> {
+    if let Some(id) = renewal::identifier(&current.body_pem) {
+        let order = account.new_order(&NewOrder::new(identifiers).replaces(id)).await;
+        if order.is_ok() || client.retry_after().is_some() {
+            return order;
+        }
+    }
+    account.new_order(&NewOrder::new(identifiers)).await
+}
+
+/// The server's explanation of an invalid order.
+async fn validation_error(order: &mut Order) -> String {
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(mut authorization)) = authorizations.next().await {
+        let Ok(state) = authorization.refresh().await else { break };
+        if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
+            return problem.to_string();
+        }
+    }
+    "the ACME server gave no reason".to_owned()
+}
+
 /// The first certificate of a chain in PEM, and those above it.
 fn first(chain: &str) -> (String, String) {
     const END: &str = "-----END CERTIFICATE-----";
     let (body, above) = chain.split_once(END).unwrap_or((chain, ""));
     (format!("{}{END}\n", body.trim_start()), above.trim_start().to_owned())
-}
-
-impl HttpClient for Browser {
-    fn request(
-        &self,
-        request: Request<BodyWrapper<Bytes>>,
-    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
-        let web = self.0.clone();
-        Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let Ok(body) = body.collect().await;
-            let answer = web::exchange(&web, Request::from_parts(head, body.to_bytes())).await;
-            let (parts, body) =
-                answer.map_err(|error| instant_acme::Error::Other(error.into()))?.into_parts();
-            Ok(BytesResponse { parts, body: Box::new(body) })
-        })
-    }
 }
 
 #[cfg(test)]

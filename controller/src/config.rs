@@ -119,6 +119,9 @@ pub struct Args {
     /// to the server's terms of service.
     #[arg(long, env = "BERTH_ACME_DIRECTORY", value_name = "URL")]
     acme_directory: Option<String>,
+    /// JSON file with "keyId" and "hmacKey", for an ACME server that requires external account binding.
+    #[arg(long, env = "BERTH_ACME_EAB_FILE", value_name = "FILE")]
+    acme_eab_file: Option<PathBuf>,
     /// URL of the registry that `aws ecr get-login-password` and `get-authorization-token` let into.
     #[arg(long, env = "BERTH_REGISTRY", value_name = "URL", requires = "registry_secret")]
     registry: Option<String>,
@@ -216,6 +219,8 @@ pub struct Config {
     pub traffic_addresses: Vec<String>,
     /// URL of an ACME server's directory.
     pub acme_directory: Option<String>,
+    /// Credentials for external account binding.
+    pub acme_eab_file: Option<PathBuf>,
     /// URL of the registry that clients of ECR are let into.
     pub registry: Option<String>,
     /// The secret with the credentials for it.
@@ -291,6 +296,7 @@ impl Default for Config {
             traffic_domain: "localhost".to_owned(),
             traffic_addresses: Vec::new(),
             acme_directory: None,
+            acme_eab_file: None,
             registry: None,
             registry_secret: None,
             snapshot_entries: 20_000,
@@ -474,6 +480,7 @@ impl Args {
                 self.traffic_addresses
             },
             acme_directory: self.acme_directory.or(file.acme_directory),
+            acme_eab_file: self.acme_eab_file.or(file.acme_eab_file),
             registry: self.registry.or(file.registry),
             registry_secret: self.registry_secret.or(file.registry_secret),
             snapshot_entries: self.snapshot_entries.unwrap_or(file.snapshot_entries),

@@ -144,6 +144,21 @@ pub const PROVIDER_PATIENCE: Duration = Duration::from_secs(10);
 /// What requests may take together whose senders have no access key, because somebody else vouches for them; another is refused.
 pub const STRANGERS_BYTES: usize = 256 << 10;
 
+/// The longest that any request to an outside server may take, from name lookup to the end of the response.
+pub const WEB_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// ACME orders and renewal checks in progress at a time; other certificates wait for their turn.
+pub const ACME_CONCURRENCY: usize = 16;
+
+/// How long one ACME order may take in total; then it fails and is retried.
+pub const ACME_ORDER_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The longest `Retry-After` of an ACME server that is obeyed; a longer one counts as this.
+pub const ACME_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Characters of a certificate's failure reason that are stored; the rest is cut off.
+pub const ACME_REASON_CHARS: usize = 1_000;
+
 /// How long a webhook may take to answer; beyond it, it is asked again.
 pub const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -21,7 +21,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use crate::acme::Issuer;
+use crate::acme::{self, Issuer};
 use crate::api::auth::{NotASealingKey, SealingKey};
 use crate::api::usage::Usage;
 use crate::api::{self, Api};
@@ -114,6 +114,9 @@ pub enum Error {
     /// The identity has no usable sealing key.
     #[error("cannot use the sealing key of the identity file")]
     SealingKey(#[from] NotASealingKey),
+    /// The credentials for external account binding cannot be read.
+    #[error(transparent)]
+    AcmeBinding(#[from] acme::BindingError),
     /// The authorities of webhooks cannot be read.
     #[error("cannot trust the authorities in {path}, which --webhook-ca names")]
     WebhookCa {
@@ -365,10 +368,11 @@ impl Assembled {
             measured: Arc::new(move |view| measured.of(&view.scope().region)),
             loads: Arc::new(move |view, key, now| samples.of(view, key, &said.reports(), now)),
         };
+        let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
         let issuer = config.acme_directory.clone().map(|directory| {
             let key = Arc::new(SealingKey::from_hex(&identity.sealing_key_hex)?);
             let (heard, entropy) = (heard.clone(), context.entropy.clone());
-            Ok::<_, NotASealingKey>(Issuer { directory, web: web.clone(), key, heard, entropy })
+            Ok::<_, NotASealingKey>(Issuer { directory, binding, web: web.clone(), key, heard, entropy })
         });
         Ok(Self {
             issuer: issuer.transpose()?,

@@ -6,7 +6,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 
-use crate::limits::WEB_ANSWER_BYTES;
+use crate::limits::{WEB_ANSWER_BYTES, WEB_TIMEOUT};
 
 /// Why a URL could not be asked.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +19,8 @@ pub(crate) enum Error {
     Http(#[from] hyper::Error),
     #[error("the answer cannot be read: {0}")]
     Body(String),
+    #[error("no response within {WEB_TIMEOUT:?}")]
+    Timeout,
 }
 
 /// Gets what is at a URL, or, with a body in JSON, posts it there.
@@ -34,6 +36,10 @@ pub(crate) async fn ask(web: &Web, url: &str, body: Option<String>) -> Result<(S
 
 /// Sends a request to the server that it names, and gives the answer.
 pub(crate) async fn exchange(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+    tokio::time::timeout(WEB_TIMEOUT, send(web, request)).await.map_err(|_elapsed| Error::Timeout)?
+}
+
+async fn send(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
     let (mut head, body) = request.into_parts();
     let uri = std::mem::take(&mut head.uri);
     let host = uri.host().ok_or(Error::Url)?;

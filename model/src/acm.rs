@@ -55,6 +55,18 @@ pub struct Request {
     /// The private key of the account with the server, sealed. The first certificate makes it, and all others have it from there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sealed_account: Vec<u8>,
+    /// Why the last attempt failed; none after a success.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+}
+
+/// A failed attempt to issue or renew a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// The error, with the server's explanation.
+    pub reason: String,
+    /// The server's `Retry-After`. It is stored so that it also binds the next leader.
+    pub retry_after: Option<Timestamp>,
 }
 
 /// For so long it is tried to get a certificate. Source: ACM user guide, "HTTP validation" and "DNS validation".
@@ -86,6 +98,11 @@ impl Certificate {
     /// Whether there is one: what was requested may not be issued yet.
     pub fn is_issued(&self) -> bool {
         !self.body_pem.is_empty()
+    }
+
+    /// Why the last attempt to issue or renew it failed.
+    pub fn failure(&self) -> Option<&Failure> {
+        self.request.as_ref()?.failure.as_ref()
     }
 
     /// Whether it was requested, and it took too long to prove whose the hosts are.

@@ -234,6 +234,7 @@ fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::Certifi
         status: Some(status.to_owned()),
         r#type: Some(if is_requested { "AMAZON_ISSUED" } else { "IMPORTED" }.to_owned()),
         renewal_eligibility: Some(if is_requested { "ELIGIBLE" } else { "INELIGIBLE" }.to_owned()),
+        failure_reason: certificate.failure().map(|failure| failure.reason.clone()),
         domain_validation_options: validations(certificate, now),
         options: is_requested.then(|| pb::CertificateOptions {
             certificate_transparency_logging_preference: Some(LOGGED.to_owned()),

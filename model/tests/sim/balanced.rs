@@ -80,6 +80,7 @@ fn certificate() -> Certificate {
             token: "once".into(),
             proofs: pairs("question", "answer"),
             sealed_account: vec![4, 5, 6],
+            failure: None,
         }),
     }
 }
