@@ -295,7 +295,10 @@ fn row<K: berth_process::reconcile::Key>(
 
 fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    plan::service::plan(view, key, now, &context.policy, &mut ids)
+    let mut plan = plan::service::plan(view, key, now, &context.policy, &mut ids);
+    let level = (context.view)().level();
+    plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
+    plan
 }
 
 fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use berth_proto::ecs::v1 as pb;
 
 use crate::acm;
-use crate::command::{Command, Taggable};
+use crate::command::{Command, RolloutStep, Taggable};
 use crate::placement::Decision;
 use crate::state::State;
 
@@ -60,6 +60,15 @@ impl Command {
             && level < 3
         {
             offer.address = None;
+        }
+        if let Self::AdvanceService(advance) = &mut self
+            && level < 12
+        {
+            for step in &mut advance.steps {
+                if let RolloutStep::UnhealthyLate(tasks) = step {
+                    *step = RolloutStep::Unhealthy(std::mem::take(tasks));
+                }
+            }
         }
         self
     }
@@ -114,6 +123,12 @@ impl Command {
             Self::ChangeTaskSets(change) if change.has_registries() => 7,
             Self::ChangeTaskSets(change) if change.has_balancers() => 5,
             Self::NoteStandings(_) => 3,
+            Self::AdvanceService(advance)
+                if advance.steps.iter().any(|step| matches!(step, RolloutStep::UnhealthyLate(_))) =>
+            {
+                12
+            }
+            Self::Acm(acm::Command::Put(certificate)) if certificate.failure().is_some() => 12,
             // Who does not know generations does not keep them, and would refuse the next change later.
             Self::Acm(acm::Command::Put(certificate)) if certificate.generation != 0 => 5,
             Self::Acm(_) => 4,

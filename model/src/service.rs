@@ -12,6 +12,7 @@ use crate::placement::PlacementRules;
 use crate::time::Timestamp;
 use crate::wire::Wire;
 
+pub(crate) mod revert;
 pub mod rollout;
 pub mod settings;
 pub mod shifting;

@@ -157,11 +157,12 @@ async fn show_changed(
     wait: &WaitArgs,
 ) -> Result<(), Failure> {
     let services = service.map(std::slice::from_ref).unwrap_or_default();
-    if !wait.wait {
+    let Some(service) = service.filter(|_| wait.wait) else {
         return show(context, response, services, "");
-    }
+    };
+    let deployment = view::service::primary(service);
     let stable =
-        wait::until_stable(context, session, &names(services), wait.timeout, wait::Story::SinceNow).await?;
+        wait::until_deployed(context, session, service.service_name(), deployment, wait.timeout).await?;
     if context.output.is_for_people() {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
-    CreateExpressGatewayServiceRequest, DescribeExpressGatewayServiceRequest,
+    CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
     DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressGatewayContainer,
     ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
     UpdateExpressGatewayServiceRequest,
@@ -15,7 +15,7 @@ use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::syntax;
 use crate::time::parse_duration;
-use crate::wait::service::{Story, until_stable};
+use crate::wait::service::until_deployed;
 
 /// AWS makes load balancers under this role. Here it is only shown.
 const ROLE: &str = "arn:aws:iam::000000000000:role/ecsInfrastructureRole";
@@ -47,6 +47,9 @@ pub(crate) struct Up {
     /// The path that answers 200 when it is well [default: the one it has, or /]
     #[arg(long, value_name = "PATH")]
     health_check: Option<String>,
+    /// How long the application may take to start: failed health checks are ignored until then [default: the current value, or 120]
+    #[arg(long, visible_alias = "grace-period", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
+    health_check_grace_period: Option<i32>,
     /// CPU units of a task, 1024 a core [default: those it has, or 256]
     #[arg(long, value_name = "UNITS")]
     cpu: Option<u32>,
@@ -76,18 +79,16 @@ impl Up {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let session = context.connect()?;
         let known = find(&session, &self.name).await?;
-        let service = match known {
+        let (target, service) = match known {
             Some(known) => {
-                let request = self.update(known);
-                let answer = session.client.call(request).await?;
-                let service = answer.service.unwrap_or_default();
-                describe(&session, service.service_arn()).await?
+                let updated = session.client.call(self.update(known)).await?.service.unwrap_or_default();
+                let service = describe(&session, updated.service_arn()).await?;
+                (updated.target_configuration.map(deployment), service)
             }
-            None => session.client.call(self.create(&session)?).await?.service.unwrap_or_default(),
+            None => (None, session.client.call(self.create(&session)?).await?.service.unwrap_or_default()),
         };
         if !self.detach {
-            let names = [self.name.clone()];
-            until_stable(context, &session, &names, self.timeout, Story::SinceNow).await?;
+            until_deployed(context, &session, &self.name, target.as_ref(), self.timeout).await?;
         }
         let addresses = addresses(&service);
         let response = DescribeExpressGatewayServiceResponse { service: Some(service) };
@@ -106,6 +107,7 @@ impl Up {
             infrastructure_role_arn: Some(ROLE.to_owned()),
             health_check_path: self.health_check.clone().or_else(|| Some("/".to_owned())),
             primary_container: Some(self.container(ExpressGatewayContainer::default())),
+            health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
             scaling_target: Some(self.scaling()),
@@ -119,6 +121,7 @@ impl Up {
         UpdateExpressGatewayServiceRequest {
             health_check_path: self.health_check.clone(),
             primary_container: (container != now).then_some(container),
+            health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
@@ -164,6 +167,16 @@ async fn describe(session: &Session, arn: &str) -> Result<EcsExpressGatewayServi
         ..DescribeExpressGatewayServiceRequest::default()
     };
     Ok(session.client.call(request).await?.service.unwrap_or_default())
+}
+
+/// The deployment of a configuration. It has the number of the service revision.
+fn deployment(target: ExpressGatewayServiceConfiguration) -> Deployment {
+    Deployment {
+        id: target.service_revision_arn().rsplit('/').next().map(|number| format!("ecs-svc/{number}")),
+        task_definition: target.task_definition_arn,
+        created_at: target.created_at,
+        ..Deployment::default()
+    }
 }
 
 fn current(service: &EcsExpressGatewayService) -> Option<&ExpressGatewayServiceConfiguration> {

@@ -1,5 +1,5 @@
-//! Until services are stable: one deployment, and as many tasks running as desired. A failed deployment ends the wait
-//! at once, whether or not it is rolled back.
+//! Until services are stable: one deployment, and every desired task healthy. If the awaited deployment fails, the wait
+//! ends at once, whether or not it is rolled back. Failures of earlier deployments do not count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +21,10 @@ use crate::view::service::{lost, primary, timed_event_line};
 /// What the request just before the wait did is shown as well, even when the clocks of two hosts differ a little.
 const CLOCKS_DIFFER_MS: i64 = 1_000;
 
+/// Without a circuit breaker the scheduler retries for ever, so a wait gives up after this many consecutive failed
+/// attempts. With the scheduler's backoff, an application has half a minute for its dependencies to come up.
+const FAILED_ATTEMPTS: i32 = 7;
+
 /// How a service stands.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -37,6 +41,8 @@ pub(crate) enum Story {
     Deployment,
     /// Those since the wait began: for a wait that follows a change.
     SinceNow,
+    /// The same after a requested rollback, which is then not a failure.
+    Rollback,
 }
 
 /// One service over the time of a wait.
@@ -45,8 +51,8 @@ pub(crate) struct Watch {
     story: Story,
     /// When the wait began.
     began_unix_ms: i64,
-    /// Deployment and task definition that the wait is for: those found first.
-    wanted: Option<(String, String)>,
+    /// The deployment that the wait is for; by default the primary one at the first look.
+    wanted: Option<Deployment>,
     seen: BTreeSet<String>,
 }
 
@@ -58,9 +64,31 @@ pub(crate) async fn until_stable(
     timeout: Duration,
     story: Story,
 ) -> Result<Vec<Service>, Failure> {
+    let watches = names.iter().map(|_| Watch::new(context.now_unix_ms(), story)).collect();
+    follow(context, session, names, timeout, watches).await
+}
+
+/// Waits for the deployment that a request returned. It may have been rolled back before the first look.
+pub(crate) async fn until_deployed(
+    context: &Context,
+    session: &Session,
+    name: &str,
+    deployment: Option<&Deployment>,
+    timeout: Duration,
+) -> Result<Vec<Service>, Failure> {
+    let watch = Watch { wanted: deployment.cloned(), ..Watch::new(context.now_unix_ms(), Story::SinceNow) };
+    follow(context, session, &[name.to_owned()], timeout, vec![watch]).await
+}
+
+async fn follow(
+    context: &Context,
+    session: &Session,
+    names: &[String],
+    timeout: Duration,
+    mut watches: Vec<Watch>,
+) -> Result<Vec<Service>, Failure> {
     let session = session.patient();
     let deadline = Instant::now() + timeout;
-    let mut watches: Vec<Watch> = names.iter().map(|_| Watch::new(context.now_unix_ms(), story)).collect();
     let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
     let (mut last_event, mut shifts) = (None, Shifts::default());
     loop {
@@ -152,6 +180,11 @@ fn line(service: &Service) -> String {
             newest.running_count(),
             newest.desired_count()
         ));
+    } else if service.running_count() == service.desired_count() && !is_stable(service) {
+        line.push_str(", waiting for tasks to be healthy");
+    }
+    if let Some(failing) = primary(service).filter(|one| one.failed_attempts() > 0 && !is_complete(one)) {
+        line.push_str(&format!(", last failure: {}", failing.last_failure_reason()));
     }
     line
 }
@@ -168,7 +201,12 @@ impl Watch {
         if matches!(service.status(), "DRAINING" | "INACTIVE") {
             return Verdict::Failed(format!("it is being deleted ({})", service.status()));
         }
-        if let Some(deployment) = service.deployments.iter().find(|deployment| has_failed(deployment)) {
+        let Some(primary) = primary(service) else {
+            return Verdict::Waiting;
+        };
+        let wanted = &*self.wanted.get_or_insert_with(|| primary.clone());
+        let mut judged = service.deployments.iter().filter(|one| one.id == wanted.id || one.id == primary.id);
+        if let Some(deployment) = judged.find(|deployment| has_failed(deployment)) {
             let reason = match deployment.rollout_state_reason() {
                 "" => "its deployment failed",
                 reason => reason,
@@ -178,23 +216,32 @@ impl Watch {
                 short(deployment.task_definition())
             ));
         }
-        let Some(primary) = primary(service) else {
-            return Verdict::Waiting;
-        };
-        if primary.rollout_state_reason().contains("rolling back") {
+        let is_other = wanted.id != primary.id;
+        let is_rolling_back = primary.rollout_state_reason().to_lowercase().contains("rolling back");
+        if is_rolling_back && (is_other || self.story != Story::Rollback) {
             return Verdict::Failed(primary.rollout_state_reason().to_owned());
         }
-        let found = (primary.id().to_owned(), primary.task_definition().to_owned());
-        let wanted = self.wanted.get_or_insert_with(|| found.clone());
-        let is_stable = service.deployments.len() == 1 && service.running_count() == service.desired_count();
-        if is_stable && wanted.0 != found.0 && wanted.1 != found.1 {
-            return Verdict::Failed(format!(
-                "it went to {} instead of {}: rolled back, or changed by somebody else",
-                short(&found.1),
-                short(&wanted.1)
-            ));
+        if is_stable(service) {
+            let is_older = primary.created_at.as_ref().map(unix_ms) < wanted.created_at.as_ref().map(unix_ms);
+            if is_other && (is_older || wanted.task_definition != primary.task_definition) {
+                return Verdict::Failed(format!(
+                    "it went to {} instead of {}: rolled back, or changed by somebody else",
+                    short(primary.task_definition()),
+                    short(wanted.task_definition())
+                ));
+            }
+            return Verdict::Stable;
         }
-        if is_stable { Verdict::Stable } else { Verdict::Waiting }
+        let breaker =
+            service.deployment_configuration.as_ref().and_then(|own| own.deployment_circuit_breaker.as_ref());
+        let has_breaker = breaker.is_some_and(|breaker| breaker.enable()) && !is_complete(primary);
+        let attempts = primary.failed_attempts();
+        // One of them has to fail during the wait: the cause of earlier failures may have been fixed.
+        if !has_breaker && attempts >= FAILED_ATTEMPTS && attempts > wanted.failed_attempts() {
+            let reason = primary.last_failure_reason();
+            return Verdict::Failed(format!("its tasks failed {attempts} times in a row: {reason}"));
+        }
+        Verdict::Waiting
     }
 
     /// The events that were not shown yet, oldest first: those of a deployment that is under way from its beginning,
@@ -210,7 +257,7 @@ impl Watch {
             _ => self.began_unix_ms - CLOCKS_DIFFER_MS,
         };
         let is_first_look = self.seen.is_empty();
-        let is_settled = service.deployments.len() == 1 && service.running_count() == service.desired_count();
+        let is_settled = is_stable(service);
         let mut news = Vec::new();
         for event in service.events.iter().rev() {
             let is_new = self.seen.insert(event.id().to_owned());
@@ -221,6 +268,18 @@ impl Watch {
         }
         news
     }
+}
+
+fn is_stable(service: &Service) -> bool {
+    let [only] = service.deployments.as_slice() else { return false };
+    // Older controllers do not report `steady`.
+    let is_healthy =
+        service.steady.unwrap_or_else(|| only.rollout_state() != DeploymentRolloutState::InProgress);
+    is_healthy && service.running_count() == service.desired_count()
+}
+
+fn is_complete(deployment: &Deployment) -> bool {
+    deployment.rollout_state() == DeploymentRolloutState::Completed
 }
 
 fn has_failed(deployment: &Deployment) -> bool {
@@ -263,6 +322,52 @@ mod tests {
         assert_eq!(watch.judge(&service(3, vec![new.clone(), old])), Verdict::Waiting);
         assert_eq!(watch.judge(&service(2, vec![new.clone()])), Verdict::Waiting);
         assert_eq!(watch.judge(&service(3, vec![new])), Verdict::Stable);
+    }
+
+    #[test]
+    fn running_tasks_are_not_stable_until_they_are_healthy() {
+        use DeploymentRolloutState::{Completed, InProgress};
+        for (steady, state, expected) in [
+            (Some(false), InProgress, Verdict::Waiting),
+            (Some(false), Completed, Verdict::Waiting),
+            (Some(true), Completed, Verdict::Stable),
+            (None, InProgress, Verdict::Waiting),
+            (None, Completed, Verdict::Stable),
+        ] {
+            let mut only = deployment("ecs-svc/1", "PRIMARY", "web:1");
+            only.set_rollout_state(state);
+            assert_eq!(Watch::default().judge(&Service { steady, ..service(3, vec![only]) }), expected);
+        }
+    }
+
+    #[test]
+    fn earlier_failures_and_requested_rollbacks_do_not_end_the_wait() {
+        let mut old = deployment("ecs-svc/1", "ACTIVE", "web:1");
+        old.set_rollout_state(DeploymentRolloutState::Failed);
+        let mut service = service(3, vec![deployment("ecs-svc/2", "PRIMARY", "web:2"), old]);
+        assert_eq!(Watch::default().judge(&service), Verdict::Waiting);
+        service.deployments[0].rollout_state_reason = Some("Rolling back to deploymentId 2.".to_owned());
+        assert_eq!(Watch::new(0, Story::Rollback).judge(&service), Verdict::Waiting);
+        assert!(matches!(Watch::default().judge(&service), Verdict::Failed(_)));
+    }
+
+    #[test]
+    fn a_forced_deployment_that_was_rolled_back_before_the_first_look_fails() {
+        let mut forced = deployment("ecs-svc/2", "PRIMARY", "web:1");
+        forced.created_at = Some(prost_types::Timestamp { seconds: 200, nanos: 0 });
+        let mut watch = Watch { wanted: Some(forced), ..Watch::default() };
+        let back = service(3, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
+        assert!(matches!(watch.judge(&back), Verdict::Failed(_)));
+    }
+
+    #[test]
+    fn a_crash_loop_ends_the_wait_if_it_continues() {
+        let mut service = service(0, vec![deployment("ecs-svc/1", "PRIMARY", "web:1")]);
+        let mut watch = Watch::default();
+        service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS);
+        assert_eq!(watch.judge(&service), Verdict::Waiting);
+        service.deployments[0].failed_attempts = Some(FAILED_ATTEMPTS + 1);
+        assert!(matches!(watch.judge(&service), Verdict::Failed(_)));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::command::{Rejection, Reply, StandingNote};
 use crate::elb::address::Holder;
-use crate::elb::{Command, Listener, LoadBalancer, Standing, TargetGroup};
+use crate::elb::{Command, Listener, LoadBalancer, Standing, TargetGroup, shares};
 use crate::error::{ApiError, Exception};
 use crate::task::{DesiredStatus, Health, Task};
 
@@ -59,11 +59,26 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
         return Err(gone("certificate", lost));
     }
     let before = context.state.elb.balancers.insert(balancer.name.clone(), Arc::new(balancer.clone()));
+    wake_services(context, before.as_deref(), balancer);
     let before = before.map(|before| before.spec.security_groups.clone()).unwrap_or_default();
     if before != balancer.spec.security_groups {
         note_members(context, &[before, balancer.spec.security_groups.clone()].concat());
     }
     APPLIED
+}
+
+/// Wakes the services of target groups that begin to get traffic: their tasks may be in the alternate group.
+fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
+    fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
+        let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(shares);
+        all.filter(|(_, weight)| *weight > 0).map(|(group, _)| group).collect()
+    }
+    let added = &with_traffic(after) - &before.map(with_traffic).unwrap_or_default();
+    let services = context.state.services();
+    let concerned = services.filter(|service| service.target_groups().any(|group| added.contains(group)));
+    for key in concerned.map(|service| service.key.clone()).collect::<Vec<_>>() {
+        context.changed(Change::Service(key));
+    }
 }
 
 /// Tells who follows security groups that others are in them now.

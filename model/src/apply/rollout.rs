@@ -17,6 +17,7 @@ use crate::command::{
 use crate::elb::Standing;
 use crate::error::ApiError;
 use crate::id::{DeploymentId, HookId, ServiceKey, TaskId};
+use crate::service::revert::reverted;
 use crate::service::rollout::{
     HookStatus, Rollback, ServiceDeployment, ServiceDeploymentStatus, Shift, Span, Stage, StopKind,
     TaskFailure,
@@ -27,13 +28,12 @@ use crate::service::{Deployment, DeploymentStatus, Rollout, STABLE_RUN, Service,
 use crate::task::{ContainerStatus, Health, Task, TaskStatus};
 use crate::task_definition::TaskDefinition;
 use crate::time::Timestamp;
-use crate::wire::Wire;
 
 /// Carries out what the planner found, one after another.
 pub(super) fn advance(context: &mut Context<'_>, key: &ServiceKey, steps: &[RolloutStep]) {
     for step in steps {
-        if let RolloutStep::Unhealthy(tasks) = step {
-            tasks.iter().for_each(|id| note_unhealthy(context, *id));
+        if let RolloutStep::Unhealthy(tasks) | RolloutStep::UnhealthyLate(tasks) = step {
+            tasks.iter().for_each(|id| note_unhealthy(context, *id, step));
             continue;
         }
         let now = context.now;
@@ -66,6 +66,7 @@ fn take(service: &mut Service, step: &RolloutStep, now: Timestamp) {
             }
         }
         RolloutStep::Unhealthy(_)
+        | RolloutStep::UnhealthyLate(_)
         | RolloutStep::ForgetFailures
         | RolloutStep::Enter(_)
         | RolloutStep::BeginHook(_)
@@ -107,6 +108,7 @@ fn take_on_record(record: &mut ServiceDeployment, step: &RolloutStep, now: Times
         }
         RolloutStep::Say(reason) => record.status_reason.clone_from(reason),
         RolloutStep::Unhealthy(_)
+        | RolloutStep::UnhealthyLate(_)
         | RolloutStep::RetryAt(..)
         | RolloutStep::Halt(_)
         | RolloutStep::Assign { .. }
@@ -160,20 +162,6 @@ fn back(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
         record.rollback =
             Some(Rollback { reason: reason.to_owned(), started_at: now, revision: to, failures: 0 });
     }
-}
-
-/// The settings of a service with those that belong to a revision as that one had them.
-fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>) -> Wire<pb::Service> {
-    let then = revision.to_owned_message();
-    Wire::new(pb::Service {
-        load_balancers: then.load_balancers,
-        service_registries: then.service_registries,
-        service_connect_configuration: then.service_connect_configuration,
-        platform_version: then.platform_version,
-        platform_family: then.platform_family,
-        network_configuration: then.network_configuration,
-        ..current.to_owned_message()
-    })
 }
 
 pub(super) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> Reply {
@@ -270,7 +258,7 @@ pub(super) fn note_crash(context: &mut Context<'_>, task: &Task) {
 }
 
 /// A task that fails its health checks.
-fn note_unhealthy(context: &mut Context<'_>, id: TaskId) {
+fn note_unhealthy(context: &mut Context<'_>, id: TaskId, step: &RolloutStep) {
     let now = context.now;
     let Some(task) = context.state.tasks.get_mut(&id) else { return };
     let is_ill = task.observed.health == Health::Unhealthy;
@@ -280,7 +268,9 @@ fn note_unhealthy(context: &mut Context<'_>, id: TaskId) {
     let task = Arc::make_mut(task);
     task.unhealthy_at = Some(now);
     let task = task.clone();
-    let ran = task.observed.started_at.map(|at| now.since(at));
+    let is_late = matches!(step, RolloutStep::UnhealthyLate(_));
+    let ran =
+        task.observed.started_at.map(|at| if is_late { std::time::Duration::ZERO } else { now.since(at) });
     let failure = TaskFailure {
         task: id,
         reason: format!("Task failed {} health checks", if is_ill { "container" } else { "ELB" }),

@@ -14,6 +14,9 @@ use crate::time::Timestamp;
 pub enum RolloutStep {
     /// These tasks were found to fail their health checks, and count as failures from now on.
     Unhealthy(Vec<TaskId>),
+    /// The same during a deployment, for tasks that ran long before they were found unhealthy, as after a grace period.
+    /// They count for the circuit breaker regardless of how long they ran.
+    UnhealthyLate(Vec<TaskId>),
     /// A task became healthy: the failures before it are forgotten.
     ForgetFailures,
     /// The successors of the failed tasks of this deployment start then; or wait no longer.

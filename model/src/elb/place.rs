@@ -78,6 +78,17 @@ impl Service {
         plain.chain(revision.into_iter().flat_map(|revision| revision.balancers()))
     }
 
+    /// The ARNs of the target groups that it or its task sets name, alternate ones included.
+    pub(crate) fn target_groups(&self) -> impl Iterator<Item = &str> {
+        let of_sets = self.task_sets.iter().flat_map(|set| &set.spec.load_balancers);
+        self.spec.load_balancers.iter().chain(of_sets).flat_map(|balancer| {
+            let alternate = balancer.advanced_configuration.iter();
+            alternate
+                .map(ecs::AdvancedConfiguration::alternate_target_group_arn)
+                .chain([balancer.target_group_arn()])
+        })
+    }
+
     /// Whether any of its tasks may be behind a load balancer.
     pub fn is_balanced(&self) -> bool {
         let of = |spec: &ecs::Service| !spec.load_balancers.is_empty();

@@ -6,11 +6,14 @@ use std::collections::BTreeMap;
 
 use berth_proto::elb::v2 as pb;
 
-use super::{Command as Change, LoadBalancer};
+use super::{Command as Change, LoadBalancer, shares};
 use crate::command::Command;
 use crate::service::shifting::ALL;
 use crate::state::State;
 use crate::wire::Wire;
+
+/// Source: ELB API, `TargetGroupTuple.Weight`.
+const MAX_WEIGHT: u32 = 999;
 
 /// Rules that get other weights, all in one entry of the log.
 pub struct Weights<'a> {
@@ -58,6 +61,59 @@ pub fn rule_between(view: &State, listener: &str, groups: [&str; 2]) -> Option<S
     arns.find(|arn| share(view, arn, groups).is_ok())
 }
 
+/// Every rule that sends traffic to either of two target groups, with the thousandths of that traffic that go to the second.
+pub fn rules_to(view: &State, groups: [&str; 2]) -> Vec<(String, u32)> {
+    let mut found = Vec::new();
+    for balancer in view.elb().balancers() {
+        for listener in &balancer.listeners {
+            let ids = listener.rules.values().map(|rule| rule.id).chain([listener.id]);
+            for (id, actions) in ids.zip(listener.actions()) {
+                let [first, second] = groups.map(|group| weight_of(actions, group));
+                let share = match (first, second) {
+                    (0, 0) => continue,
+                    (_, 0) => 0,
+                    (0, _) => ALL,
+                    _ => (ALL * second / (first + second)).clamp(1, ALL - 1),
+                };
+                found.push((balancer.rule_arn(listener, id, view.scope()), share));
+            }
+        }
+    }
+    found
+}
+
+/// Whether two ARNs name the same rule. A listener stands for its default rule.
+pub fn is_same_rule(view: &State, one: &str, other: &str) -> bool {
+    let place = |arn| find(view, arn).map(|(balancer, place, _)| (balancer.id, place));
+    place(one) == place(other)
+}
+
+fn weight_of(actions: &[pb::Action], group: &str) -> u32 {
+    shares(actions).filter(|(named, _)| *named == group).map(|(_, weight)| weight).sum()
+}
+
+/// The target groups of a rule after `share` of what it sends to `groups` has gone to the second of them. Other target
+/// groups keep their proportion. `None` if it sends nothing to `groups`.
+fn divided(actions: &[pb::Action], groups: [&str; 2], share: u32) -> Option<Vec<pb::TargetGroupTuple>> {
+    let total = weight_of(actions, groups[0]) + weight_of(actions, groups[1]);
+    if total == 0 {
+        return None;
+    }
+    let others: Vec<(&str, u32)> = shares(actions).filter(|(group, _)| !groups.contains(group)).collect();
+    let heaviest = others.iter().map(|(_, weight)| *weight).max().unwrap_or(0);
+    // Small weights are multiplied, so that a share of them is a whole number.
+    let factor =
+        if (total * share).is_multiple_of(ALL) { 1 } else { (MAX_WEIGHT / heaviest.max(total)).max(1) };
+    let total = (total * factor).min(MAX_WEIGHT);
+    let own = if heaviest == 0 { weights(share) } else { [total - total * share / ALL, total * share / ALL] };
+    let others = others.into_iter().map(|(group, weight)| (group, weight * factor));
+    let tuple = |(group, weight): (&str, u32)| pb::TargetGroupTuple {
+        target_group_arn: Some(group.to_owned()),
+        weight: i32::try_from(weight).ok(),
+    };
+    Some(groups.into_iter().zip(own).chain(others).map(tuple).collect())
+}
+
 /// Whole percents as clients expect them, and others in thousandths. Source: ELB API, `TargetGroupTuple.Weight`, which ends at 999.
 fn weights(share: u32) -> [u32; 2] {
     if share.is_multiple_of(10) { [100 - share / 10, share / 10] } else { [ALL - share, share] }
@@ -72,16 +128,14 @@ impl<'a> Weights<'a> {
     }
 
     /// Has a rule send this share to the second of two target groups. What it says of sticky clients stays.
+    /// A rule that sends nothing to either group is not changed.
     pub fn set(&mut self, arn: &str, groups: [&str; 2], share: u32) {
         let Some((balancer, (listener, priority), actions)) = find(self.view, arn) else { return };
+        let Some(tuples) = divided(actions, groups, share) else { return };
         let mut actions = actions.to_vec();
         let Some(last) = actions.last_mut() else { return };
         let mut config = last.forward_config.take().unwrap_or_default();
-        let tuple = |(group, weight): (&str, u32)| pb::TargetGroupTuple {
-            target_group_arn: Some(group.to_owned()),
-            weight: i32::try_from(weight).ok(),
-        };
-        config.target_groups = groups.into_iter().zip(weights(share)).map(tuple).collect();
+        config.target_groups = tuples;
         (last.target_group_arn, last.forward_config) = (None, Some(config));
         let next = self.changed.entry(balancer.name.clone()).or_insert_with(|| balancer.clone());
         let Some(listener) = next.listeners.iter_mut().find(|known| known.id == listener) else { return };

@@ -39,6 +39,7 @@ mod health;
 mod hooks;
 mod refusal;
 mod rollout;
+mod routing;
 mod shift;
 pub(super) mod start;
 mod task_sets;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
@@ -55,13 +56,28 @@ pub struct Division {
 // === impl Service ===
 
 impl Service {
+    /// Gives each load balancer without an alternate target group the one that it last had. A rollback restores the load
+    /// balancers of a revision but keeps the strategy, which may need two target groups.
+    pub(crate) fn restore_pairs(&self, balancers: &mut [pb::LoadBalancer]) {
+        for balancer in balancers.iter_mut().filter(|one| one.advanced_configuration.is_none()) {
+            let targets = self.records.deployments.iter().rev().map(|record| record.target);
+            let revisions = targets.filter_map(|id| self.records.revisions.get(&id));
+            balancer.advanced_configuration = revisions
+                .flat_map(|revision| &revision.spec.load_balancers)
+                .filter(|known| known.target_group_arn == balancer.target_group_arn)
+                .find_map(|known| known.advanced_configuration.clone());
+        }
+    }
+
     /// How its traffic is divided, as long as both revisions have tasks.
     pub fn division(&self) -> Option<Division> {
         let record = self.records.deployments.back()?;
         let before = record.shift.strategy.and(record.shift.before)?;
         let is_there = |id| self.deployment(id).is_some();
         let is_forward = record.rollback.is_none();
-        (is_there(before) && is_there(record.target)).then_some(Division {
+        // After a late rollback the previous revision may have no tasks yet, so every task gets requests.
+        let is_divided = is_forward || record.stage < Stage::CleanUp;
+        (is_divided && is_there(before) && is_there(record.target)).then_some(Division {
             next: record.target,
             share: if is_forward { record.shift.share } else { 0 },
             has_tests: is_forward && record.stage >= Stage::TestTrafficShift,

@@ -23,6 +23,9 @@ use definition::Tasks;
 
 /// Source: ECS API, `CreateExpressGatewayService.healthCheckPath`.
 const HEALTH_CHECK_PATH: &str = "/ping";
+/// How long an application may take to start, unless the request sets it. Three tasks that never start trip the circuit
+/// breaker within the ten minutes that clients wait by default.
+const GRACE_PERIOD_SECONDS: i32 = 120;
 /// The gateway of clusters that have no other.
 const SHARED: &str = "express";
 /// Where a gateway listens whose usual port somebody else has.
@@ -71,6 +74,9 @@ pub fn create(
             }),
             ..pb::DeploymentConfiguration::default()
         }),
+        health_check_grace_period_seconds: request
+            .health_check_grace_period_seconds
+            .or(Some(GRACE_PERIOD_SECONDS)),
         tags: request.tags.clone(),
         ..pb::CreateServiceRequest::default()
     };
@@ -196,6 +202,7 @@ pub fn update(
         task_definition: Some(definition.to_string()),
         network_configuration: request.network_configuration.as_ref().map(|given| network(Some(given), view)),
         gateway_connectors: Some(pb::GatewayConnectorList { items: vec![connector] }),
+        health_check_grace_period_seconds: request.health_check_grace_period_seconds,
         ..pb::UpdateServiceRequest::default()
     };
     draft.accept(&update, admission, service::update)?;

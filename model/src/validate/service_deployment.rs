@@ -6,9 +6,12 @@ use super::name::{self, member, members};
 use super::page::{self, Order};
 use super::{Accepted, Admission, Listed, check_names, failure, unsupported};
 use crate::arn::resource_part;
-use crate::command::{Command, ContinueServiceDeployment, RollBackService, StopServiceDeployment};
+use crate::command::{
+    Command, ContinueServiceDeployment, NewDeployment, RollBackService, ServiceUpdate, StopServiceDeployment,
+};
 use crate::error::{ApiError, Exception};
 use crate::id::{ClusterName, DeploymentId, HookId, ServiceDeploymentId, ServiceKey, ServiceName};
+use crate::service::revert::reverted;
 use crate::service::rollout::{
     HookStatus, NewRecord, ServiceDeployment, ServiceDeploymentStatus, ServiceRevision, StopKind,
 };
@@ -17,6 +20,7 @@ use crate::service::task_set::Controller;
 use crate::service::{Service, ServiceStatus};
 use crate::state::State;
 use crate::time::Timestamp;
+use crate::wire::Wire;
 
 /// Entries of a page of ListServiceDeployments when the request does not say. Source: ECS API.
 const LIST_RESULTS: usize = 20;
@@ -190,6 +194,23 @@ pub fn roll_back(
     }
     let record = NewRecord { id: admission.ids.service_deployment(), images: revision.images.clone() };
     let key = service.key.clone();
+    let mut spec = reverted(&service.spec, &revision.spec).to_owned_message();
+    service.restore_pairs(&mut spec.load_balancers);
+    if service.settings.shifting.is_some() && spec.load_balancers != revision.spec.load_balancers {
+        // The revision is older than the strategy, which needs both target groups.
+        let (id, task_definition) = (admission.ids.deployment(), revision.task_definition.clone());
+        let update = ServiceUpdate {
+            key: key.clone(),
+            generation: service.generation,
+            desired_count: None,
+            bounds: None,
+            placement: None,
+            spec: Some(Wire::new(spec)),
+            deployment: Some(NewDeployment { id, task_definition, record: Some(record.clone()) }),
+            settings: None,
+        };
+        return Ok(((key, record.id), Command::UpdateService(Box::new(update))));
+    }
     let command = RollBackService {
         key: key.clone(),
         generation: service.generation,

@@ -39,6 +39,7 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         desired_count: Some(count(service.desired_count)),
         running_count: Some(count(total.running)),
         pending_count: Some(count(total.pending)),
+        steady: Some(service.steady),
         lost_count: (total.lost > 0).then(|| count(total.lost)),
         // A service that is deployed with task sets has none before its first primary one.
         task_definition: (service.task_definition.revision > 0)

@@ -1,12 +1,15 @@
 //! `berth service deployments`, `rollback` and `continue`: what became of a service's deployments, and going back.
 
+use std::time::Duration;
+
 use berth_proto::admin::v1::RollBackServiceRequest;
 use berth_proto::ecs::v1::{
     ContinueServiceDeploymentRequest, DeploymentLifecycleHookAction, DeploymentLifecycleHookStatus,
-    DescribeServiceDeploymentsResponse, ServiceDeploymentStatus, StopServiceDeploymentRequest,
-    StopServiceDeploymentStopType,
+    DescribeServiceDeploymentsRequest, DescribeServiceDeploymentsResponse, ServiceDeploymentStatus,
+    StopServiceDeploymentRequest, StopServiceDeploymentStopType,
 };
 use clap::Args;
+use tokio::time::Instant;
 
 use crate::api;
 use crate::context::{Context, Session};
@@ -15,7 +18,7 @@ use crate::failure::Failure;
 use crate::names::short;
 use crate::shift;
 use crate::view::service_deployment as view;
-use crate::wait::{WaitArgs, service as wait};
+use crate::wait::{POLL, WaitArgs, service as wait};
 
 /// Show the deployments of a service, newest first
 #[derive(Debug, Args)]
@@ -93,10 +96,24 @@ impl Rollback {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let name = api::service_name(&self.name);
         let newest = api::service_deployments(session, &name, 1).await?.into_iter().next();
-        let under_way = newest
-            .filter(|_| self.revision.is_none())
-            .filter(|newest| newest.status() == ServiceDeploymentStatus::InProgress);
+        let under_way = newest.filter(|_| self.revision.is_none()).filter(|newest| {
+            matches!(
+                newest.status(),
+                ServiceDeploymentStatus::InProgress
+                    | ServiceDeploymentStatus::RollbackRequested
+                    | ServiceDeploymentStatus::RollbackInProgress
+            )
+        });
+        let expected = if under_way.is_some() {
+            ServiceDeploymentStatus::RollbackSuccessful
+        } else {
+            ServiceDeploymentStatus::Successful
+        };
         let arn = match under_way {
+            // Repeating the command must not undo the rollback.
+            Some(back) if back.status() != ServiceDeploymentStatus::InProgress => {
+                back.service_deployment_arn.unwrap_or_default()
+            }
             Some(under_way) => {
                 let request = StopServiceDeploymentRequest {
                     service_deployment_arn: under_way.service_deployment_arn,
@@ -115,10 +132,42 @@ impl Rollback {
         };
         context.output.note(&format!("service {name} goes back: service deployment {}", short(&arn)));
         if self.wait.wait {
-            wait::until_stable(context, session, &[name], self.wait.timeout, wait::Story::SinceNow).await?;
+            until_rolled_back(context, &session.patient(), (&name, &arn), expected, self.wait.timeout)
+                .await?;
         }
         Ok(())
     }
+}
+
+/// Waits until the service deployment `arn` has ended as `expected` and the service is stable.
+async fn until_rolled_back(
+    context: &Context,
+    session: &Session,
+    (name, arn): (&str, &str),
+    expected: ServiceDeploymentStatus,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let describe = async || {
+        let request = DescribeServiceDeploymentsRequest { service_deployment_arns: vec![arn.to_owned()] };
+        Ok::<_, Failure>(session.client.call(request).await?.service_deployments.pop().unwrap_or_default())
+    };
+    let began = Instant::now();
+    // Until the scheduler acts on the request, the primary deployment is still the one to undo.
+    while describe().await?.status() == ServiceDeploymentStatus::RollbackRequested {
+        if began.elapsed() >= timeout {
+            return Err(Failure::timed_out(format!("the rollback has not started after {timeout:?}")));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    let left = timeout.saturating_sub(Duration::from_secs(began.elapsed().as_secs()));
+    wait::until_stable(context, session, &[name.to_owned()], left, wait::Story::Rollback).await?;
+    let ended = describe().await?;
+    if ended.status() == expected {
+        return Ok(());
+    }
+    let failure =
+        Failure::wait_failed(format!("service {name} was not rolled back. {}", ended.status_reason()));
+    Err(failure.hint(format!("`berth service deployments {name}` shows what is deployed")))
 }
 
 // === impl Continue ===

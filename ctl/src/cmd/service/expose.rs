@@ -14,6 +14,9 @@ use crate::context::Session;
 use crate::failure::Failure;
 use crate::view::load_balancer::address;
 
+/// How long an exposed application may take to start by default; the same as with `berth up`.
+pub(in crate::cmd) const GRACE_PERIOD_SECONDS: i32 = 120;
+
 /// Where people reach a service
 #[derive(Debug, Args)]
 pub(in crate::cmd) struct Expose {
@@ -115,6 +118,7 @@ impl Expose {
             made.undo(session).await;
             return Err(failure);
         }
+        request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         request.load_balancers.push(Behind {
             target_group_arn: group,
             container_name: Some(container),

@@ -2,7 +2,7 @@
 
 use berth_proto::ecs::v1::{AdvancedConfiguration, LoadBalancer as Behind};
 use berth_proto::elb::v2::{
-    Action, CreateTargetGroupRequest, DescribeListenersRequest, DescribeRulesRequest,
+    CreateTargetGroupRequest, DescribeListenersRequest, DescribeRulesRequest,
     DescribeTargetGroupAttributesRequest, DescribeTargetGroupsRequest, ModifyTargetGroupAttributesRequest,
     Rule, TargetGroup,
 };
@@ -15,18 +15,18 @@ use crate::failure::Failure;
 pub(super) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
     for behind in balancers.iter_mut().filter(|behind| behind.advanced_configuration.is_none()) {
         let arn = behind.target_group_arn().to_owned();
-        let asked =
-            DescribeTargetGroupsRequest { target_group_arns: vec![arn.clone()], ..Default::default() };
-        let found = session.client.call(asked).await?.target_groups.into_iter().next();
-        let group = found.unwrap_or_default();
-        let rule = rule(session, &group).await?.ok_or_else(|| {
+        let group = describe(session, &arn).await?;
+        let rules = rules(session, &group).await?;
+        let rule = choose(rules.iter(), &[&arn]).cloned().ok_or_else(|| {
             Failure::refused(format!("no rule of a load balancer sends requests to {arn}"))
                 .hint("name productionListenerRule in a file: `--file service.yaml`")
         })?;
         let made = session.client.call(twin(group)).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
         // After an earlier service of the same name its rule still has both.
-        if !made.load_balancer_arns.is_empty() && !leads_to(&rule, made.target_group_arn()) {
+        if !made.load_balancer_arns.is_empty()
+            && !rules.iter().any(|rule| leads_to(rule, &arn) && leads_to(rule, made.target_group_arn()))
+        {
             let name = made.target_group_name();
             return Err(Failure::refused(format!("the target group {name} is there already, and is used"))
                 .hint("name alternateTargetGroupArn in a file: `--file service.yaml`"));
@@ -45,27 +45,66 @@ pub(super) async fn complete(session: &Session, balancers: &mut [Behind]) -> Res
     Ok(())
 }
 
-/// The first rule that forwards to a target group.
-async fn rule(session: &Session, group: &TargetGroup) -> Result<Option<Rule>, Failure> {
+/// Updates the production rules of a running service after its listeners have changed.
+pub(super) async fn refresh(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
+    for behind in balancers {
+        let arn = behind.target_group_arn().to_owned();
+        if let Some(advanced) = &mut behind.advanced_configuration {
+            repair(advanced, &arn, &rules(session, &describe(session, &arn).await?).await?);
+        }
+    }
+    Ok(())
+}
+
+async fn describe(session: &Session, arn: &str) -> Result<TargetGroup, Failure> {
+    let request =
+        DescribeTargetGroupsRequest { target_group_arns: vec![arn.to_owned()], ..Default::default() };
+    Ok(session.client.call(request).await?.target_groups.pop().unwrap_or_default())
+}
+
+/// Names another production rule if the current one was deleted or no longer forwards to the service.
+fn repair(advanced: &mut AdvancedConfiguration, group: &str, rules: &[Rule]) {
+    let groups = [group, advanced.alternate_target_group_arn()];
+    // The ARN of a listener stands for its default rule.
+    let is = |rule: &Rule, arn: &str| {
+        let of_listener = format!("{}/", arn.replacen(":listener/", ":listener-rule/", 1));
+        rule.rule_arn() == arn || (rule.is_default() && rule.rule_arn().starts_with(&of_listener))
+    };
+    if choose(rules.iter().filter(|rule| is(rule, advanced.production_listener_rule())), &groups).is_none()
+        && let Some(rule) =
+            choose(rules.iter().filter(|rule| !is(rule, advanced.test_listener_rule())), &groups)
+    {
+        advanced.production_listener_rule.clone_from(&rule.rule_arn);
+    }
+}
+
+/// A rule that forwards to any of `groups`, preferably to nothing else. The scheduler moves the other rules with it.
+fn choose<'a>(rules: impl Iterator<Item = &'a Rule>, groups: &[&str]) -> Option<&'a Rule> {
+    let candidates = rules.filter(|rule| groups.iter().any(|group| leads_to(rule, group)));
+    candidates.min_by_key(|rule| targets(rule).any(|(group, weight)| weight > 0 && !groups.contains(&group)))
+}
+
+/// All rules of the load balancers that use a target group.
+async fn rules(session: &Session, group: &TargetGroup) -> Result<Vec<Rule>, Failure> {
+    let mut rules = Vec::new();
     for arn in &group.load_balancer_arns {
         let asked = DescribeListenersRequest { load_balancer_arn: Some(arn.clone()), ..Default::default() };
         for listener in session.client.call(asked).await?.listeners {
             let asked = DescribeRulesRequest { listener_arn: listener.listener_arn, ..Default::default() };
-            let rules = session.client.call(asked).await?.rules;
-            if let Some(rule) = rules.into_iter().find(|rule| leads_to(rule, group.target_group_arn())) {
-                return Ok(Some(rule));
-            }
+            rules.extend(session.client.call(asked).await?.rules);
         }
     }
-    Ok(None)
+    Ok(rules)
+}
+
+fn targets(rule: &Rule) -> impl Iterator<Item = (&str, i32)> {
+    let configs = rule.actions.iter().flat_map(|action| &action.forward_config);
+    let tuples = configs.flat_map(|config| &config.target_groups);
+    tuples.map(|tuple| (tuple.target_group_arn(), tuple.weight.unwrap_or(1)))
 }
 
 fn leads_to(rule: &Rule, group: &str) -> bool {
-    let leads_there = |action: &Action| {
-        let mut shares = action.forward_config.iter().flat_map(|config| &config.target_groups);
-        action.target_group_arn() == group || shares.any(|share| share.target_group_arn() == group)
-    };
-    rule.actions.iter().any(leads_there)
+    targets(rule).any(|(named, _)| named == group)
 }
 
 /// The same under another name.
@@ -86,5 +125,42 @@ fn twin(group: TargetGroup) -> CreateTargetGroupRequest {
         unhealthy_threshold_count: group.unhealthy_threshold_count,
         matcher: group.matcher,
         ..CreateTargetGroupRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::elb::v2::{Action, ForwardConfig, TargetGroupTuple};
+
+    use super::*;
+
+    fn rule(arn: &str, groups: &[&str]) -> Rule {
+        let tuple =
+            |group: &&str| TargetGroupTuple { target_group_arn: Some((*group).to_owned()), weight: None };
+        let config =
+            ForwardConfig { target_groups: groups.iter().map(tuple).collect(), ..Default::default() };
+        let actions = vec![Action { forward_config: Some(config), ..Action::default() }];
+        Rule { rule_arn: Some(arn.to_owned()), actions, ..Rule::default() }
+    }
+
+    #[test]
+    fn a_production_rule_is_replaced_only_if_it_no_longer_forwards_to_the_service() {
+        let rules = [
+            rule("redirect", &[]),
+            rule("mixed", &["a", "x"]),
+            rule("test", &["a"]),
+            rule("https", &["b"]),
+            rule("last", &["a"]),
+        ];
+        for (named, expected) in [("redirect", "https"), ("deleted", "https"), ("last", "last")] {
+            let mut advanced = AdvancedConfiguration {
+                alternate_target_group_arn: Some("b".to_owned()),
+                production_listener_rule: Some(named.to_owned()),
+                test_listener_rule: Some("test".to_owned()),
+                role_arn: None,
+            };
+            repair(&mut advanced, "a", &rules);
+            assert_eq!(advanced.production_listener_rule(), expected);
+        }
     }
 }

@@ -36,8 +36,8 @@ pub(super) struct Settings {
     /// For how long both versions run once the new one gets all requests, as 10m
     #[arg(long, value_parser = minutes, value_name = "TIME")]
     pub(super) bake_time: Option<i32>,
-    /// For how long after its start a task's health is not looked at
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
+    /// How long failed health checks of a new task are ignored [default for a new service: 0, or 120 with --expose]
+    #[arg(long, visible_alias = "grace-period", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) health_check_grace_period: Option<i32>,
     /// Whether tasks are moved when availability zones are unevenly loaded: enabled or disabled
     #[arg(long, value_parser = rebalancing, value_name = "WHAT")]

@@ -69,6 +69,7 @@ impl Update {
             }
             if lacks_pairs {
                 let mut items = known.load_balancers;
+                pair::refresh(session, &mut items).await?;
                 pair::complete(session, &mut items).await?;
                 request.load_balancers = Some(LoadBalancerList { items });
             }

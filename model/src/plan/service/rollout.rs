@@ -76,17 +76,25 @@ impl Round<'_, '_> {
     pub(super) fn plan_rollout(&mut self, census: &Census<'_>, counts: &Counts) -> bool {
         let unhealthy = newly_unhealthy(census);
         if !unhealthy.is_empty() {
-            return self.take(vec![RolloutStep::Unhealthy(unhealthy)]);
+            let mut tasks = unhealthy.iter().filter_map(|id| self.view.task(*id));
+            // Half of it, because `apply` measures a moment later.
+            let is_late = self.record().is_some()
+                && tasks.any(|task| self.now.since(started_at(task)) >= STABLE_RUN / 2);
+            let step = if is_late { RolloutStep::UnhealthyLate } else { RolloutStep::Unhealthy };
+            return self.take(vec![step(unhealthy)]);
         }
-        let Some(record) = self.record().cloned() else { return false };
-        if self.assign_groups() {
+        let Some(record) = self.record().cloned() else { return self.reroute(census) };
+        if self.assign_groups() || self.reroute(census) {
             return true;
         }
         if let Some(back) = &record.rollback {
             return self.plan_way_back(back, census);
         }
-        if self.shifting().is_some() && record.stage == Stage::CleanUp {
-            // Who had the traffic before is on its way out: the way back is another deployment.
+        if self.shifting().is_some()
+            && record.stage == Stage::CleanUp
+            && record.stop_requested != Some(StopKind::RollBack)
+        {
+            // The previous revision is stopping: only an explicit rollback brings it back.
             return false;
         }
         match record.stop_requested {

@@ -1,16 +1,15 @@
 //! Deployments that move traffic: blue/green, canary and linear.
 //!
-//! A revision has one of two target groups to itself. Which one is free is read from the weights of the rule as they are, and they change
+//! A revision has one of two target groups to itself. The free one has no tasks, or else no traffic from the production rule. Weights change
 //! in the same entry of the log as the stage. Until its successor has everything, the revision before stays whole, so the way back is one
 //! step that needs no new task.
 
 use std::time::Duration;
 
-use berth_proto::ecs::v1 as pb;
-
 use super::census::Census;
 use super::health::Fitness;
 use super::hooks::Gate;
+use super::routing::{is_wanted, pair};
 use super::{Plan, Policy, Round, advance, events, push_stops};
 use crate::command::{AdvanceService, Command, RolloutStep};
 use crate::elb::weight::{self, Weights};
@@ -21,7 +20,7 @@ use crate::service::settings::DeploymentSettings;
 use crate::service::shifting::{ALL, Shifting};
 use crate::service::{Deployment, DeploymentBounds, DeploymentStatus, Service};
 use crate::state::State;
-use crate::task::{DesiredStatus, Task};
+use crate::task::Task;
 use crate::time::Timestamp;
 
 /// How soon it is looked whether weights are as they were left.
@@ -30,27 +29,11 @@ const LOOK: Duration = Duration::from_secs(10);
 /// For how long tasks of interrupted deployments stay because those of before are not whole.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// A load balancer of a service that has two target groups.
-struct Pair<'a> {
-    groups: [&'a str; 2],
-    production: &'a str,
-    test: Option<&'a str>,
-}
-
 /// Whose requests.
 #[derive(Clone, Copy)]
 enum Traffic {
     Production,
     Test,
-}
-
-fn pair(given: &pb::LoadBalancer) -> Option<Pair<'_>> {
-    let advanced = given.advanced_configuration.as_ref()?;
-    Some(Pair {
-        groups: [given.target_group_arn(), advanced.alternate_target_group_arn()],
-        production: advanced.production_listener_rule(),
-        test: advanced.test_listener_rule.as_deref().filter(|arn| !arn.is_empty()),
-    })
 }
 
 /// Plans for a deployment that keeps its traffic while another is made ready: it stays at the desired count.
@@ -138,10 +121,11 @@ impl Round<'_, '_> {
                 Ok(share) => share,
                 Err(reason) => return self.give_up(&format!("{reason}."), true),
             };
-            let busy = match share {
-                0 => 0,
-                ALL => 1,
-                share => match self.interrupted(pair.groups, share) {
+            let busy = match (self.only_occupied(&pair), share) {
+                (Some(busy), _) => busy,
+                (None, 0) => 0,
+                (None, ALL) => 1,
+                (None, share) => match self.interrupted(pair.groups, share) {
                     Some(busy) => busy,
                     None => {
                         let text = events::is_divided(pair.production, pair.groups, share);
@@ -152,6 +136,7 @@ impl Round<'_, '_> {
             in_use.push(pair.groups[busy]);
             groups.push(pair.groups[busy].to_owned());
             weights.set(pair.production, pair.groups, if busy == 1 { ALL } else { 0 });
+            self.route_all(&pair, busy, &mut weights);
         }
         let before = self.busy_deployment(&in_use).filter(|_| is_shifting);
         if before.is_some() {
@@ -338,29 +323,33 @@ impl Round<'_, '_> {
         let Some(revision) = self.revision(id) else { return };
         for (balancer, own) in revision.balancers() {
             let Some(pair) = pair(balancer) else { continue };
-            let rule = match of {
-                Traffic::Production => Some(pair.production),
-                Traffic::Test => pair.test,
-            };
-            let Some(arn) = rule else { continue };
             // Groups stay in their order, so that nobody sees a change who looks at that.
-            let share = if pair.groups[1] == own { share } else { ALL - share };
-            weights.set(arn, pair.groups, share);
+            let of_second = |share| if pair.groups[1] == own { share } else { ALL - share };
+            for (arn, found) in self.rules(&pair) {
+                let is_test = pair.test.is_some_and(|test| weight::is_same_rule(self.view, test, &arn));
+                // A rule that was pointed at the new revision by hand stays there.
+                if is_test == matches!(of, Traffic::Test) && of_second(found) < share {
+                    weights.set(&arn, pair.groups, of_second(share));
+                }
+            }
         }
     }
 
     /// All traffic back to the revision before, together with whatever else is said of that.
     pub(super) fn give_back(&mut self, to: DeploymentId, advance: AdvanceService) {
         let mut weights = Weights::new(self.view);
-        if self.before().is_some_and(|before| before.id == to) {
-            self.divide(to, ALL, Traffic::Production, &mut weights);
-            self.divide(to, ALL, Traffic::Test, &mut weights);
+        let is_running = self.keeps_old() && self.before().is_some_and(|before| before.id == to);
+        // The pairs are those of the new revision: the previous one may have had a single target group.
+        let failed = self.revision(self.target.id).filter(|_| is_running);
+        for (balancer, own) in failed.into_iter().flat_map(ServiceRevision::balancers) {
+            let Some(pair) = pair(balancer) else { continue };
+            self.route_all(&pair, usize::from(pair.groups[0] == own), &mut weights);
         }
         self.together(weights, advance);
     }
 
     /// Both in one entry of the log, or neither.
-    fn together(&mut self, weights: Weights<'_>, advance: AdvanceService) {
+    pub(super) fn together(&mut self, weights: Weights<'_>, advance: AdvanceService) {
         let mut commands = weights.commands();
         let advance = Command::AdvanceService(advance);
         if commands.is_empty() {
@@ -370,8 +359,4 @@ impl Round<'_, '_> {
             self.plan.commands.push(Command::Together(commands));
         }
     }
-}
-
-fn is_wanted(task: &Task) -> bool {
-    task.desired == DesiredStatus::Running && !task.is_stopped()
 }

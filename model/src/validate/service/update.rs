@@ -91,6 +91,9 @@ pub(in crate::validate) fn deploy(
     }
     if starts || parsed.is_some() {
         let settings = parsed.as_ref().map_or(&service.settings, |parsed| &parsed.settings);
+        if settings.shifting.is_some() && spec.load_balancers == service.spec.load_balancers {
+            service.restore_pairs(&mut spec.load_balancers);
+        }
         strategy::check(&spec, settings, view)?;
     }
     let new_task_definition =

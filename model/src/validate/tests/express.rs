@@ -90,3 +90,15 @@ fn what_does_not_go_together_is_refused() {
         assert_eq!(verdict(create(&mut world, changes.clone())), expected, "{changes}");
     }
 }
+
+#[test]
+fn the_grace_period_has_a_default_and_survives_updates() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({})).expect("a service");
+    let grace =
+        |world: &World| world.state.service(&key).expect("created").spec.health_check_grace_period_seconds();
+    assert_eq!(grace(&world), 120);
+    update(&mut world, json!({"healthCheckGracePeriodSeconds": 600}));
+    update(&mut world, json!({"healthCheckPath": "/ready"}));
+    assert_eq!(grace(&world), 600);
+}

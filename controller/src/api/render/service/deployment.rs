@@ -76,6 +76,7 @@ pub(super) fn deployments(
             service_connect_resources: resources.clone(),
             rollout_state: Some(rollout(deployment.rollout).into()),
             rollout_state_reason: text(&deployment.rollout_reason),
+            failed_attempts: (deployment.crashes > 0).then(|| count(deployment.crashes)),
             next_attempt_at: time(deployment.trouble.next_attempt_at),
             last_failure_reason: deployment
                 .trouble

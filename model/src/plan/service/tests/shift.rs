@@ -19,7 +19,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 impl World {
     /// Three tasks behind a load balancer, whose deployments move traffic by these steps and bake for a minute.
-    fn balanced(steps: Steps) -> Self {
+    pub(super) fn balanced(steps: Steps) -> Self {
         let mut world = Self::new(3);
         for (name, id) in [("blue", 1), ("green", 2)] {
             let group = TargetGroup { name: name.to_owned(), id, generation: 1, ..TargetGroup::default() };
@@ -75,7 +75,7 @@ impl World {
         });
     }
 
-    fn groups(&self) -> [String; 2] {
+    pub(super) fn groups(&self) -> [String; 2] {
         let arn = |name| {
             let group = self.machine.state.elb().groups().find(|group| group.name == name);
             group.map(|group| group.arn(self.machine.state.scope())).unwrap_or_default()
@@ -84,14 +84,14 @@ impl World {
     }
 
     /// The default rule of a listener: the first is for everybody, the second for tests.
-    fn rule(&self, listener: usize) -> String {
+    pub(super) fn rule(&self, listener: usize) -> String {
         let balancer = self.machine.state.elb().balancers().next().expect("made");
         let listener = &balancer.listeners[listener];
         balancer.rule_arn(listener, listener.id, self.machine.state.scope())
     }
 
     /// How much the second group gets of requests and of tests, in thousandths.
-    fn shares(&self) -> [u32; 2] {
+    pub(super) fn shares(&self) -> [u32; 2] {
         let groups = self.groups();
         let of = |listener| {
             weight::share(&self.machine.state, &self.rule(listener), [&groups[0], &groups[1]])
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Somebody changes the rule for everybody.
-    fn divide(&mut self, share: u32) {
+    pub(super) fn divide(&mut self, share: u32) {
         let groups = self.groups();
         let mut weights = weight::Weights::new(&self.machine.state);
         weights.set(&self.rule(0), [&groups[0], &groups[1]], share);
@@ -114,7 +114,7 @@ impl World {
     }
 
     /// Seconds go by in which proxies find healthy whatever runs. Gives the fewest healthy tasks that the revision with the traffic had.
-    fn serve(&mut self, seconds: u32) -> usize {
+    pub(super) fn serve(&mut self, seconds: u32) -> usize {
         let mut fewest = usize::MAX;
         for _ in 0..seconds {
             self.settle();
@@ -252,11 +252,10 @@ fn weights_that_somebody_changed_stop_the_next_step_until_they_are_put_back() {
     assert_eq!(world.shares()[0].abs_diff(busy), 1_000);
 
     world.divide(300);
-    let refused = world.deploy(|_| {});
-    world.serve(30);
-    assert_eq!((world.shares()[0], world.of(refused).len()), (300, 0), "nobody knows which one is free");
-    assert_eq!(world.wanted().len(), 3);
-    assert!(world.messages().iter().any(|text| text.contains("A deployment begins where one of them")));
+    world.deploy(|_| {});
+    assert_eq!(world.serve(200), 3, "the group without tasks is the free one");
+    assert!(world.is_done());
+    assert_eq!(world.shares()[0], busy);
 }
 
 #[test]
@@ -359,4 +358,14 @@ fn hooks_of_the_reconciliation_come_first_where_several_revisions_have_tasks() {
     }));
     world.serve(200);
     assert!(world.is_done(), "{:?}", world.record());
+}
+
+#[test]
+fn a_divided_rule_fails_a_deployment_when_neither_group_has_tasks() {
+    let mut world = World::balanced(Steps::AtOnce);
+    world.divide(300);
+    let refused = world.deploy(|_| {});
+    world.serve(30);
+    assert_eq!((world.shares()[0], world.of(refused).len(), world.wanted().len()), (300, 0, 3));
+    assert!(world.messages().iter().any(|text| text.contains("A deployment begins where one of them")));
 }
