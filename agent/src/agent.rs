@@ -20,7 +20,7 @@ use berth_process::token::Signer;
 use crate::answers;
 use crate::channels::Channels;
 use crate::cleanup::{self, Cleanup};
-use crate::conduit::Conduits;
+use crate::conduit::{self, Conduits};
 use crate::controllers::Controllers;
 use crate::definition::Interner;
 use crate::endpoint;
@@ -30,6 +30,7 @@ use crate::file_system::FileSystems;
 use crate::firelens;
 use crate::health::Health;
 use crate::inventory::{Declared, Inventory};
+use crate::lease::{Guarded, Lease};
 use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
@@ -44,6 +45,7 @@ use crate::task::hooks::image::{Images, PullBehavior};
 use crate::task::hooks::secrets;
 use crate::task_files::TaskFiles;
 use crate::usage::{Usage, Watcher};
+use crate::volume::{self, registry::Registry};
 
 /// How an agent behaves.
 #[derive(Clone, Debug)]
@@ -74,6 +76,8 @@ pub struct Options {
     pub watches_usage: bool,
     /// When things are cleaned up.
     pub cleanup: cleanup::Options,
+    /// The agent's data directory and the engine's address, unless containers are simulated.
+    pub docker: Option<(PathBuf, String)>,
     /// Where the network of tasks keeps its key; none: tasks have no addresses of their own.
     pub task_network_dir: Option<PathBuf>,
     /// Where other hosts reach this one; none: where it is seen from, by the controllers.
@@ -190,6 +194,18 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
             Err(missing) => tracing::info!(missing, "tasks cannot inject faults on this host"),
         }
     }
+    let volumes =
+        options.docker.as_ref().map(|(dir, _)| Registry::new(dir, &instance_id)).unwrap_or_default();
+    volume::toolbox::remove_leftovers(&*runtime).await;
+    let guarded = |(dir, docker_host): (PathBuf, _)| Guarded {
+        file: dir.join("lease"),
+        docker_host,
+        instance_id: instance_id.clone(),
+    };
+    let lease = Arc::new(Lease::new(options.docker.clone().map(guarded)));
+    let stateful =
+        [berth_model::volume::CAPABILITY, berth_model::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
+    host.capabilities.extend(stateful.map(str::to_owned));
     let inventory = Inventory::new(&options.declared, &host);
     let images = Images::new(
         options.pull_behavior,
@@ -220,6 +236,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         runtime: runtime.clone(),
         ledger: ledger.clone(),
         reports: remembered.reports,
+        volumes: volumes.clone(),
+        lease: lease.clone(),
         images: images.clone(),
         endpoint: opened.as_ref().map(|opened| opened.endpoint.clone()),
         files: files.clone(),
@@ -286,8 +304,13 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         let run = cleanup::limits::run(runtime.clone(), handle.clone(), shutdown.token().clone());
         shutdown.spawn("task limits", OnError::Shutdown, run);
     }
-    let conduits =
-        Conduits::new(handle.clone(), runtime.clone(), (channels.clone(), signer.clone()), shutdown.child());
+    let conduits = Conduits::new(
+        handle.clone(),
+        runtime.clone(),
+        (channels.clone(), signer.clone()),
+        conduit::Volumes::new(runtime.clone(), pauses, volumes.clone()),
+        shutdown.child(),
+    );
     let session = Session::new(session::Parts {
         controllers: options.controllers,
         controllers_told: remembered.controllers,
@@ -304,6 +327,8 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         address: options.address,
         runtime,
         conduits,
+        volumes,
+        lease,
         images,
         usage,
         clock,
@@ -358,6 +383,7 @@ impl Default for Options {
             report_delay: Duration::from_millis(20),
             watches_usage: false,
             cleanup: cleanup::Options::default(),
+            docker: None,
             task_network_dir: None,
             address: None,
             endpoint_dir: None,

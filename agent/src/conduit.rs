@@ -26,8 +26,10 @@ mod command;
 mod dial;
 mod files;
 mod outlet;
+mod volume;
 
 use outlet::Outlet;
+pub use volume::Volumes;
 
 /// The conduits of one instance. Cheap to clone.
 #[derive(Clone)]
@@ -37,6 +39,7 @@ pub struct Conduits {
     channels: Arc<Channels>,
     signer: Signer,
     scope: Shutdown,
+    volumes: Arc<Volumes>,
     requests: Arc<Mutex<Requests>>,
 }
 
@@ -74,9 +77,18 @@ impl Conduits {
         engine: Handle,
         runtime: Arc<dyn Runtime>,
         (channels, signer): (Arc<Channels>, Signer),
+        volumes: Volumes,
         scope: Shutdown,
     ) -> Self {
-        Self { engine, runtime, channels, signer, scope, requests: Arc::default() }
+        Self {
+            engine,
+            runtime,
+            channels,
+            signer,
+            scope,
+            volumes: Arc::new(volumes),
+            requests: Arc::default(),
+        }
     }
 
     /// Opens one that this controller asked for.
@@ -116,19 +128,25 @@ impl Conduits {
     }
 
     async fn carry(&self, request: &wire::OpenConduit, inputs: &mut Inputs, outlet: &Outlet) -> Ended {
+        let target = request.target.as_ref().and_then(|target| target.target.as_ref());
+        if let Some(Target::Volume(access)) = target {
+            return Box::pin(self.volumes.serve(access, inputs, outlet)).await;
+        }
         let located = self.engine.locate(&request.task_id, &request.container).await;
         let Some(container) = located.first() else {
             let (task, container) = (&request.task_id, &request.container);
             return Err(Broken::Failed(format!("Task {task} has no container {container} on its instance.")));
         };
         let (runtime, id) = (&*self.runtime, container.runtime_id.as_str());
-        match request.target.as_ref().and_then(|target| target.target.as_ref()) {
+        match target {
             Some(Target::Command(wanted)) => command::run(wanted, runtime, id, inputs, outlet).await,
             Some(Target::ReadFiles(wanted)) => files::read(&wanted.path, runtime, id, inputs, outlet).await,
             Some(Target::WriteFiles(wanted)) => files::write(&wanted.path, runtime, id, inputs).await,
             Some(Target::StatFile(wanted)) => files::stat(&wanted.path, runtime, id).await,
             Some(Target::Dial(wanted)) => dial::run(wanted, runtime, id, inputs, outlet).await,
-            None => Err(Broken::Failed("The instance's agent is too old for this.".to_owned())),
+            Some(Target::Volume(_)) | None => {
+                Err(Broken::Failed("The instance's agent is too old for this.".to_owned()))
+            }
         }
     }
 }

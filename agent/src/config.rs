@@ -181,6 +181,8 @@ impl Config {
             report_delay: self.report_delay.get(),
             // The namespaces of a Docker elsewhere are not to be entered from here.
             task_network_dir: (self.task_network && self.is_docker_here()).then(|| self.data_dir.clone()),
+            docker: (self.runtime == RuntimeKind::Docker)
+                .then(|| (self.data_dir.clone(), self.docker_host.clone())),
             address: self.address,
             sends_logs: self.runtime == RuntimeKind::Docker,
             log_collector: self.log_collector.clone().map(|url| collector::Target {

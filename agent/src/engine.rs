@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::resource::Capacity;
 use berth_model::task::step::Action;
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
@@ -26,90 +25,30 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::controllers::Controllers;
-use crate::endpoint::Endpoint;
-use crate::file_system::FileSystems;
 use crate::ledger::{self, Ledger};
 use crate::limits;
-use crate::logs::Logs;
 use crate::manifest::{self, DesiredTask, Set};
 use crate::metrics::Metrics;
-use crate::names::Names;
-use crate::network::Network;
-use crate::pause::Pauses;
 use crate::report::Outbox;
-use crate::runtime::{self, Event, Runtime};
+use crate::runtime::{self, Event};
 use crate::task::container::{Exit, KILLED};
-use crate::task::hooks::image::Images;
 use crate::task::{Standing, Task};
-use crate::task_files::TaskFiles;
 
 mod admission;
 mod adoption;
 mod handle;
 mod operation;
+mod parts;
 mod pause;
 mod ports;
 mod restore;
 mod resync;
 
 pub use handle::{Active, Engine, Handle, Known, Located};
+pub use parts::{Options, Parts};
 
 use handle::Message;
 use operation::{Answer, Created, Operator};
-
-/// How an engine behaves.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// What the instance offers to tasks.
-    pub capacity: Capacity,
-    /// Between SIGTERM and SIGKILL when the task definition does not say.
-    pub stop_timeout: Duration,
-    /// What the runtime keeps of the log of a container in blocking mode.
-    pub log_spool_bytes: u64,
-    /// Where the file systems of the network are.
-    pub file_systems: FileSystems,
-    /// Containers that are created and started at a time.
-    pub launch_concurrency: usize,
-    /// How long a task waits for resources that others still hold.
-    pub admission_timeout: Duration,
-    /// How often everything is compared with the runtime; never, when the runtime cannot miss an event.
-    pub resync_period: Option<Duration>,
-}
-
-/// What an engine works with.
-pub struct Parts {
-    /// What runs the containers.
-    pub runtime: Arc<dyn Runtime>,
-    /// What is remembered.
-    pub ledger: Arc<Ledger>,
-    /// What is remembered of tasks.
-    pub reports: Vec<wire::TaskReport>,
-    /// What brings images.
-    pub images: Arc<Images>,
-    /// What containers may ask, where that is possible.
-    pub endpoint: Option<Arc<Endpoint>>,
-    /// Where files for containers are, where that is possible.
-    pub files: Option<Arc<TaskFiles>>,
-    /// What holds the namespaces that containers of a task share.
-    pub pauses: Arc<Pauses>,
-    /// What gives tasks addresses of their own, where that is possible.
-    pub network: Option<Arc<Network>>,
-    /// What answers tasks that ask for names, where that is possible.
-    pub names: Option<Arc<Names>>,
-    /// Who is asked on behalf of tasks.
-    pub controllers: Arc<Controllers>,
-    /// Who sends what containers write, where that is possible.
-    pub logs: Option<Arc<Logs>>,
-    /// Where reports go.
-    pub outbox: Arc<Outbox>,
-    /// The present.
-    pub clock: Clock,
-    /// Jitter of retries.
-    pub entropy: Entropy,
-    /// What is counted.
-    pub metrics: Arc<Metrics>,
-}
 
 /// The loop's own state.
 struct Loop {
@@ -362,7 +301,12 @@ impl Loop {
             Answer::Recorded(reports, result) => {
                 result?;
                 self.is_recording = false;
+                let has_stopped = reports.iter().any(|report| report.stopped_at.is_some());
                 self.outbox.put(reports);
+                // A task can finish without any container exiting.
+                if has_stopped {
+                    self.admit_waiting();
+                }
             }
             Answer::Forgotten(result) => result?,
         }

@@ -45,6 +45,7 @@ pub mod file_system;
 pub mod firelens;
 pub mod health;
 pub mod inventory;
+pub mod lease;
 pub mod ledger;
 pub mod limits;
 mod listening;
@@ -64,6 +65,7 @@ pub mod session;
 pub mod task;
 pub mod task_files;
 pub mod usage;
+pub mod volume;
 
 use agent::{MakeRuntime, Setup};
 use channels::Channels;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use berth_agent::config::{Config, Flags};
-use berth_agent::{names, sandbox};
+use berth_agent::{lease, names, sandbox, volume};
 use berth_process::{config, files, telemetry};
 use clap::Parser as _;
 
@@ -15,6 +15,11 @@ fn main() -> anyhow::Result<ExitCode> {
         Some(first) if first == sandbox::COMMAND => return Ok(sandbox::run(arguments).into()),
         Some(first) if first == names::process::COMMAND => {
             names::process::run(arguments).context("answer for names")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Some(first) if first == volume::tool::COMMAND => return Ok(volume::tool::run(arguments)),
+        Some(first) if first == lease::guard::COMMAND => {
+            lease::guard::run(arguments).context("guard the host's lease")?;
             return Ok(ExitCode::SUCCESS);
         }
         _ => {}

@@ -26,6 +26,10 @@ pub struct DesiredTask {
     pub traceparent: String,
     /// The GPUs that its containers have to themselves, in the order of the containers.
     pub gpu_ids: Vec<String>,
+    /// Its persistent volumes.
+    pub volumes: Vec<wire::PersistentVolume>,
+    /// It may run only while this host holds a lease.
+    pub is_fenced: bool,
     /// The security groups of a task with an address of its own.
     pub security_groups: Vec<String>,
     /// It is to reach nothing of this host but what tasks are offered.
@@ -96,6 +100,8 @@ impl DesiredTask {
             group: message.group,
             traceparent: message.traceparent,
             gpu_ids: message.gpu_ids,
+            volumes: message.volumes,
+            is_fenced: message.fenced,
             security_groups: message.security_groups,
             keeps_off_host: message.keeps_off_host,
             search_domain: message.search_domain,
@@ -122,6 +128,8 @@ impl DesiredTask {
             group: self.group.clone(),
             traceparent: self.traceparent.clone(),
             gpu_ids: self.gpu_ids.clone(),
+            volumes: self.volumes.clone(),
+            fenced: self.is_fenced,
             security_groups: self.security_groups.clone(),
             keeps_off_host: self.keeps_off_host,
             search_domain: self.search_domain.clone(),

@@ -242,6 +242,16 @@ impl Pauses {
         !matches!(trial.await, Err(runtime::Error::Unavailable(_)))
     }
 
+    /// The instance that the containers are labelled with.
+    pub(crate) fn instance_id(&self) -> &str {
+        &self.instance_id
+    }
+
+    /// The name of the pause image, which is imported if it is missing.
+    pub(crate) async fn image(&self) -> Result<&'static str, String> {
+        self.bring_image().await.map(|()| image::NAME)
+    }
+
     async fn bring_image(&self) -> Result<(), String> {
         let told = |error: runtime::Error| error.to_string();
         if self.runtime.image(image::NAME).await.map_err(told)?.is_some() {

@@ -28,3 +28,8 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Resul
     }
     Err(format!("{}: {}", told(), String::from_utf8_lossy(&output.stderr).trim()))
 }
+
+/// The path of this agent's binary. After an upgrade on disk, it is the new binary.
+pub(crate) fn own_path() -> std::io::Result<String> {
+    Ok(std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").to_owned())
+}

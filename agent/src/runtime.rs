@@ -49,6 +49,12 @@ pub mod label {
     pub const PAUSE: &str = "berth.pause";
     /// Id of the task in whose sandbox the container is the first; it is none of the task's own either.
     pub const SANDBOX: &str = "berth.sandbox";
+    /// The names of the task's persistent volumes, separated by commas.
+    pub const VOLUMES: &str = "berth.volumes";
+    /// The container may run only while the host holds a lease.
+    pub const FENCED: &str = "berth.fenced";
+    /// The source of the volume that this container copies. It belongs to no task.
+    pub const TOOLBOX: &str = "berth.toolbox";
     /// The address of the task, if it has one of its own.
     pub const ADDRESS: &str = "berth.address";
     /// Ports of the host that were chosen for the port ranges of the container.
@@ -371,6 +377,10 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn remove_image(&self, reference: &str) -> Result<bool, Error>;
     /// Makes a volume, when it is not there and does not have to be.
     async fn create_volume(&self, volume: &Volume) -> Result<(), Error>;
+    /// Whether a volume exists.
+    async fn has_volume(&self, _name: &str) -> Result<bool, Error> {
+        Ok(true)
+    }
     /// The volumes that go with tasks of this instance: by their names, the ids of the tasks.
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error>;
     /// Removes a volume that no container uses; one that is used stays.

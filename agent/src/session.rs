@@ -29,6 +29,7 @@ use crate::controllers::Controllers;
 use crate::engine::Handle;
 use crate::health::Health;
 use crate::inventory::Inventory;
+use crate::lease::Lease;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::metrics::Metrics;
@@ -39,6 +40,7 @@ use crate::report::Outbox;
 use crate::runtime::Runtime;
 use crate::task::hooks::image::Images;
 use crate::usage::Usage;
+use crate::volume::registry::Registry;
 
 mod directory;
 mod logs;
@@ -80,6 +82,10 @@ pub struct Parts {
     pub runtime: Arc<dyn Runtime>,
     /// What people do in containers. It outlives the session that it was asked on.
     pub conduits: Conduits,
+    /// This host's copies of persistent volumes.
+    pub volumes: Registry,
+    /// The lease that fenced tasks need.
+    pub lease: Arc<Lease>,
     /// What is brought to the host.
     pub images: Arc<Images>,
     /// What containers used.
@@ -240,6 +246,10 @@ impl Session {
         };
         let inventory = &self.parts.inventory;
         let public_key = self.parts.network.as_ref().and_then(|network| network.public_key());
+        let volumes = self.parts.volumes.copies().await.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read the record of persistent volumes");
+            Vec::new()
+        });
         wire::Hello {
             container_instance_id: self.parts.ledger.instance_id().to_owned(),
             cluster: inventory.cluster.clone(),
@@ -249,6 +259,7 @@ impl Session {
             manifest_generation: self.parts.ledger.manifest().generation,
             tasks: self.parts.engine.snapshot().await,
             host_name: inventory.host_name.clone(),
+            volumes,
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             public_key: public_key.map(|key| key.to_string()).unwrap_or_default(),
             takes_network_deltas: true,

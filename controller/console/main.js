@@ -11,13 +11,14 @@ import { Instances } from './instances.js';
 import { LogsPage } from './logs.js';
 import { Terminal } from './terminal.js';
 import { Definition, Definitions } from './definitions.js';
-import { Alarms, Balancers, Clusters, Controllers, Events, Names } from './others.js';
+import { Alarms, Balancers, Clusters, Controllers, Events, Names, Volumes } from './others.js';
 
 const PAGES = {
   '': [Start, 'Start'],
   services: [Services, 'Services'],
   tasks: [Tasks, 'Tasks'],
   instances: [Instances, 'Instances'],
+  volumes: [Volumes, 'Volumes'],
   logs: [LogsPage, 'Logs'],
   definitions: [Definitions, 'Task definitions'],
   balancers: [Balancers, 'Load balancers'],

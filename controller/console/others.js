@@ -1,4 +1,4 @@
-// Pages that are a list: clusters, controllers, events, secrets and parameters, load balancers, alarms.
+// Pages that are a list: clusters, controllers, volumes, events, secrets and parameters, load balancers, alarms.
 
 import { html, useEffect, useState } from './view.js';
 import { all, call, listen, parts } from './api.js';
@@ -30,6 +30,21 @@ export const Controllers = () => html`<${List} title="Controllers" load=${async 
     { name: 'Votes', cell: row => row.voter ? 'yes' : 'not yet' },
     { name: 'Log entry', number: true, by: row => row.logIndex || 0, cell: row => row.logIndex?.toLocaleString('en') ?? '–' },
   ]} />`;
+
+async function volumes() {
+  const of = async ({ clusterName: cluster }) =>
+    ((await call('volume.v1.Volumes/DescribeVolumes', { cluster })).volumes ?? []).map(volume => ({ ...volume, cluster }));
+  return (await Promise.all((await clusters()).map(of))).flat();
+}
+
+export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']} columns=${[
+  { name: 'Volume', by: row => row.name, cell: row => row.name },
+  { name: 'State', cell: row => html`<${Status} of=${row.status} />` },
+  { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
+  { name: 'Host', by: row => row.hostName ?? '', cell: row => row.hostName || '–' },
+  { name: 'Services', cell: row => row.services?.join(', ') || '–' },
+  { name: 'Last operation', cell: ({ operation: last }) => last ? `${last.type} ${last.status} ${last.message ?? ''}` : '–' },
+]} />`;
 
 const whose = event => {
   if (event.service) return to('service', event.cluster, event.service);

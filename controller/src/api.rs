@@ -67,6 +67,7 @@ use berth_proto::secretsmanager::v1::secrets_server::SecretsServer;
 use berth_proto::ssm::v1::parameters_server::ParametersServer;
 use berth_proto::ssm::v1::sessions_server::SessionsServer;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokensServer;
+use berth_proto::volume::v1::volumes_server::VolumesServer;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
@@ -116,6 +117,7 @@ mod task_protection;
 mod task_set;
 mod trace;
 pub(crate) mod usage;
+pub(crate) mod volume;
 
 use auth::{Authenticator, NotASealingKey};
 use call::Handlers;
@@ -243,6 +245,11 @@ impl Api {
         Arc::clone(&self.handlers.shared().parts.conduits)
     }
 
+    /// What carries out volume operations on the leader.
+    pub(crate) fn volume_worker(&self) -> volume::Worker {
+        volume::Worker::new(&self.handlers)
+    }
+
     /// The sessions whose data channel is here.
     pub(crate) fn sessions(&self) -> auth::grant::Sessions {
         self.handlers.shared().sessions.clone()
@@ -316,6 +323,7 @@ impl Api {
             .add_service(SecretsServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
             .add_service(LogsServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
             .add_service(TaskEndpointsServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
+            .add_service(VolumesServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
             .add_service(AdminServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
     }
 }

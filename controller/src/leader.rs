@@ -12,6 +12,7 @@ use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::watch;
 
 use crate::acme::Issuer;
+use crate::api::volume;
 use crate::feed::{Ended, Event, Feed};
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
@@ -27,11 +28,11 @@ const RETRY: Duration = Duration::from_millis(50);
 pub type Current = Arc<watch::Sender<Option<Reconcilers>>>;
 
 /// Leads whenever it is this controller's turn, until the consensus ends.
-pub async fn run(
+pub(crate) async fn run(
     consensus: Consensus,
     context: Context,
     begin: impl Fn() + Send + Sync,
-    (web, issuer): (Web, Option<Issuer>),
+    (web, issuer, volumes): (Web, Option<Issuer>, volume::Worker),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -60,6 +61,7 @@ pub async fn run(
             let issuing = issuer.run(feed.clone(), context.proposer.clone(), epoch.clone());
             epoch.spawn("certificates", OnError::Shutdown, issuing);
         }
+        epoch.spawn("volumes", OnError::Shutdown, volumes.clone().run(epoch.clone()));
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);

@@ -216,6 +216,25 @@ impl Sessions {
         }
     }
 
+    /// Rebinds the volumes of which this host has a newer copy than the state knows, before it gets a manifest.
+    async fn adopt_volumes(
+        &self,
+        region: Option<&Region>,
+        id: InstanceId,
+        copies: &[pb::PersistentVolume],
+    ) -> Result<(), Status> {
+        let view = self
+            .consensus
+            .linearize()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?
+            .in_region(region);
+        for command in berth_model::validate::volume::adoptions(id, copies, &view) {
+            self.proposer.propose(view.addressed(command)).await.map_err(unrecorded)?;
+        }
+        Ok(())
+    }
+
     async fn open(
         &self,
         region: Option<Region>,
@@ -233,6 +252,9 @@ impl Sessions {
         let hello = first_message(&mut inbound).await?;
         proven.check(&hello.container_instance_id)?;
         let id = self.register(region.as_ref(), &hello).await?;
+        if !hello.volumes.is_empty() {
+            self.adopt_volumes(region.as_ref(), id, &hello.volumes).await?;
+        }
         let (outbound, queue) = mpsc::channel(SESSION_QUEUE);
         let end = self.shutdown.token().child_token();
         let manifest_changed = Arc::new(Notify::new());

@@ -254,6 +254,7 @@ struct Assembled {
     context: Context,
     web: Web,
     issuer: Option<Issuer>,
+    volumes: api::volume::Worker,
     current: leader::Current,
     usage: Usage,
     metrics: MetricStore,
@@ -384,6 +385,7 @@ impl Assembled {
             heard,
             context,
             web,
+            volumes: api.volume_worker(),
             current,
             usage: api.usage(),
             metrics,
@@ -446,7 +448,7 @@ impl Assembled {
             until("log sweep", Box::pin(sweep));
         }
         until("key use", Box::pin(note_key_use(self.usage, self.context.proposer.clone())));
-        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer));
+        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer, self.volumes));
         let begin = move || {
             leases.reset();
             heard.reset();

@@ -166,6 +166,9 @@ pub(crate) enum Command {
     /// Container instances: the hosts
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),
+    /// Manage persistent volumes
+    #[command(subcommand, alias = "volumes")]
+    Volume(cmd::volume::Volume),
     /// Controllers: who decides
     #[command(subcommand, alias = "controllers")]
     Controller(cmd::controller::Controller),

@@ -17,6 +17,8 @@ use berth_process::token::Signer;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{ConduitRequest, ConduitStart, conduit_request};
 use berth_proto::agent::v1::ConduitOutput;
+use berth_proto::volume::v1::volumes_client::VolumesClient;
+use berth_proto::volume::v1::{RestoreVolumeRequest, VolumesResponse};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -162,6 +164,21 @@ impl Client {
                 let outputs = client.open_conduit(ReceiverStream::new(requests)).await?.into_inner();
                 Ok((sender, outputs))
             }
+        })
+        .await
+    }
+
+    /// Begins a restore of a volume. The archive follows through the sender, and ends when that is dropped.
+    pub(crate) async fn restore_volume(
+        &self,
+        first: RestoreVolumeRequest,
+    ) -> Result<(mpsc::Sender<RestoreVolumeRequest>, tonic::Streaming<VolumesResponse>), Failure> {
+        self.ask(Repeat::Safe, |controller| {
+            let mut client = VolumesClient::new((self.connect)(&controller.address));
+            let (sender, requests) = mpsc::channel(CONDUIT_CHUNKS);
+            // The channel is empty, so this cannot fail.
+            let _ = sender.try_send(first.clone());
+            async move { Ok((sender, client.restore_volume(ReceiverStream::new(requests)).await?.into_inner())) }
         })
         .await
     }

@@ -37,6 +37,7 @@ pub(crate) mod task;
 pub(crate) mod task_definition;
 pub(crate) mod top;
 pub(crate) mod up;
+pub(crate) mod volume;
 
 /// Runs one command. The futures are boxed: together they would be as large as the largest of them.
 pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
@@ -59,6 +60,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Task(task) => Box::pin(task.run(context)).await,
         Command::Service(service) => Box::pin(service.run(context)).await,
         Command::Instance(instance) => Box::pin(instance.run(context)).await,
+        Command::Volume(volume) => Box::pin(volume.run(context)).await,
         Command::Controller(controller) => Box::pin(controller.run(context)).await,
         Command::Backup(backup) => Box::pin(backup.run(context)).await,
         Command::Key(key) => Box::pin(key.run(context)).await,

@@ -18,6 +18,7 @@ pub(crate) mod service_deployment;
 pub(crate) mod task;
 pub(crate) mod task_definition;
 pub(crate) mod usage;
+pub(crate) mod volume;
 
 use berth_proto::ecs::v1::Tag;
 

@@ -39,6 +39,7 @@ mod tag;
 mod task;
 mod task_definition;
 mod task_set;
+mod volume;
 
 /// What became of a command, and what it touched.
 #[derive(Clone, Debug, PartialEq)]
@@ -152,6 +153,7 @@ impl Context<'_> {
             Command::DeleteIdentityProvider(place) => iam::delete_provider(self, place),
             Command::Elb(command) => elb::apply(self, command),
             Command::Acm(command) => acm::apply(self, command),
+            Command::Volume(command) => volume::apply(self, command),
             Command::Together(commands) => self.together(commands),
             Command::Gateway(command) => gateway::apply(self, command),
             Command::Discovery(command) => discovery::apply(self, command),

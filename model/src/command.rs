@@ -16,8 +16,7 @@ use crate::codedeploy;
 use crate::container_instance::{ContainerInstance, InstanceStatus};
 use crate::discovery;
 use crate::elb;
-use crate::error::ApiError;
-use crate::fit::{Reason, Refused};
+use crate::fit::Refused;
 use crate::gateway;
 use crate::iam::{IdentityProvider, Role};
 use crate::id::{ClusterName, Generation, InstanceId, Region, ServiceKey, TaskDefinitionKey, TaskId};
@@ -25,13 +24,14 @@ use crate::key::AccessKey;
 use crate::log::LogGroup;
 use crate::messagepack::{self, Malformed};
 use crate::network::security_group::SecurityGroup;
-use crate::resource::Shortage;
 use crate::service::Service;
 use crate::task::{Observed, StopCode, Task};
 use crate::task_definition::{Tag, TaskDefinition};
 use crate::time::Timestamp;
+use crate::volume;
 
 mod queue;
+mod reply;
 mod rollout;
 mod secret;
 mod service;
@@ -39,6 +39,7 @@ mod service;
 pub use secret::{ChangeSecret, Deletion, LabelParameter, MoveSecretStage, PutParameter, TagParameter};
 
 pub use queue::{PlaceTasks, Placing, QueueTasks};
+pub use reply::{Outcome, RefusedTask, Rejection, Reply};
 pub use rollout::{
     ChangeTaskSets, ContinueServiceDeployment, RecordHook, RollBackService, RolloutStep,
     StopServiceDeployment, TaskSetChange,
@@ -224,6 +225,8 @@ pub enum Command {
     Cloudwatch(Box<cloudwatch::Command>),
     /// Changes gateways, and what goes through them.
     Gateway(gateway::Command),
+    /// Changes persistent volumes.
+    Volume(Box<volume::Command>),
 }
 
 /// How a task stands with the load balancers of its service.
@@ -422,78 +425,4 @@ pub struct Forget {
     /// Secrets whose recovery window is over.
     #[serde(default)]
     pub secrets: Vec<String>,
-}
-
-/// What became of a command.
-pub type Reply = Result<Outcome, Rejection>;
-
-/// A command was carried out.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// The state changed.
-    Applied,
-    /// It was so already.
-    Unchanged,
-    /// Tasks were started, but for those that no longer fit.
-    Started {
-        /// The tasks that were not started, and what was in the way.
-        refused: Vec<RefusedTask>,
-    },
-}
-
-/// A task that was placed and did not fit any more when its command was applied.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedTask {
-    /// The task.
-    pub task: TaskId,
-    /// Where it was to go.
-    pub instance: InstanceId,
-    /// What was in the way of resources.
-    pub shortages: Vec<Shortage>,
-    /// All that was in the way.
-    #[serde(default)]
-    pub reasons: Vec<Reason>,
-}
-
-/// A command that was not carried out. A normal answer: it is in the log, it changed nothing, and its proposer is told.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Rejection {
-    /// The API refuses it.
-    #[error(transparent)]
-    Refused(#[from] ApiError),
-    /// Decided from a generation that is no longer the newest.
-    #[error("decided at generation {seen}, now {current}")]
-    Stale {
-        /// The generation it was decided from.
-        seen: Generation,
-        /// The generation now.
-        current: Generation,
-    },
-    /// The family has come further meanwhile.
-    #[error("revision {tried} is not the next, {next} is")]
-    RevisionTaken {
-        /// The revision that was to be registered.
-        tried: u32,
-        /// The one that would be.
-        next: u32,
-    },
-    /// What it is about is not there.
-    #[error("{kind} {id} is not there")]
-    Gone {
-        /// The kind of thing.
-        kind: std::borrow::Cow<'static, str>,
-        /// Its name or id.
-        id: String,
-    },
-    /// Another instance has these addresses.
-    #[error("instance {instance} has addresses of {block}")]
-    AddressesTaken {
-        /// The block that was to be given.
-        block: String,
-        /// Who has it, or part of it.
-        instance: InstanceId,
-    },
-    /// It does not make sense in itself; a defect of whoever proposed it.
-    #[error("malformed: {0}")]
-    Malformed(String),
 }

@@ -11,21 +11,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::attribute::{CPU_ARCHITECTURE, Expression, expression};
 use crate::container_instance::{ContainerInstance, InstanceStatus};
-use crate::id::{InstanceId, ServiceName};
+use crate::id::{ClusterName, InstanceId, ServiceName};
 use crate::instance_health::Impairment;
+use crate::lease;
 use crate::limits::TASKS_PER_INSTANCE;
 use crate::placement::Constraint;
 use crate::resource::{Requirements, Shortage, fits};
+use crate::service::Service;
 use crate::state::State;
 use crate::task::Task;
 use crate::task_definition::Facts;
 use crate::time::Timestamp;
+use crate::volume::lookup;
+use crate::volume::placement::{Obstacle, Pins};
 
 /// Why an instance cannot take a task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {
     /// There is no such instance.
     Missing,
+    /// The persistent volume of this name does not allow it.
+    Volume(String, Obstacle),
     /// It is DRAINING.
     NotActive(InstanceStatus),
     /// It was declared lost, or its agent ended.
@@ -83,6 +89,8 @@ pub struct Conditions<'a> {
     /// As written, and as read; one that cannot be read holds nowhere.
     expressions: Vec<(&'a str, Option<Expression>)>,
     distinct_instance: bool,
+    volumes: Pins,
+    needs_fencing: bool,
 }
 
 /// An instance, and what is on it.
@@ -114,6 +122,8 @@ impl<'a> Conditions<'a> {
             architecture: facts.cpu_architecture.as_deref(),
             expressions: Vec::new(),
             distinct_instance: false,
+            volumes: Pins::default(),
+            needs_fencing: false,
         };
         for constraint in facts.constraints.iter().chain(constraints) {
             match constraint {
@@ -124,6 +134,23 @@ impl<'a> Conditions<'a> {
             }
         }
         conditions
+    }
+
+    /// Adds what depends on the state: where the task's volumes are, and whether its service needs fencing.
+    pub fn in_state(
+        self,
+        view: &State,
+        cluster: &ClusterName,
+        service: Option<&Service>,
+        facts: &Facts,
+    ) -> Self {
+        let volumes = Pins::new(view, cluster, service, &lookup::claims(view, service, facts));
+        Self { volumes, needs_fencing: service.is_some_and(|service| service.settings.at_most_one), ..self }
+    }
+
+    /// A task was placed on this instance. Returns whether that bound its volumes, so that other instances no longer fit.
+    pub fn placed_on(&mut self, instance: InstanceId) -> bool {
+        self.volumes.bind(instance)
     }
 
     /// Whether each task is to have an instance of its own.
@@ -183,6 +210,12 @@ impl<'a> Conditions<'a> {
         for name in self.attributes.iter().filter(|name| !instance.has_attribute(name)) {
             refuse(Reason::Attribute(name.clone()))?;
         }
+        if self.needs_fencing && !instance.has_attribute(lease::CAPABILITY) {
+            refuse(Reason::Attribute(lease::CAPABILITY.to_owned()))?;
+        }
+        for (name, obstacle) in self.volumes.obstacles(instance) {
+            refuse(Reason::Volume(name.to_owned(), obstacle))?;
+        }
         if let Some(needed) = self.architecture {
             let has = instance.attribute(CPU_ARCHITECTURE).unwrap_or_default();
             if has != needed {
@@ -226,6 +259,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::DistinctInstance
+            | Self::Volume(..)
             | Self::Full(_)
             | Self::Architecture { .. }
             | Self::AwaitsDaemon(_) => None,

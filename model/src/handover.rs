@@ -71,5 +71,6 @@ fn may_overlap(view: &State, service: &Service) -> bool {
         && (service.is_balanced() || service.is_connected())
         && service.bounds.ceiling(service.desired_count) > service.desired_count
         && !service.is_daemon()
+        && !service.settings.at_most_one
         && is_stateless
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use berth_proto::ecs::v1 as pb;
 
 use crate::acm;
-use crate::command::{Command, RolloutStep, Taggable};
+use crate::command::{Command, QueueTasks, RolloutStep, StartTasks, Taggable};
 use crate::placement::Decision;
 use crate::state::State;
 
@@ -28,6 +28,12 @@ impl State {
 /// Whether a task goes to an instance of another cluster.
 fn is_lent(decision: Option<&Arc<Decision>>) -> bool {
     decision.is_some_and(|decision| decision.lender.is_some())
+}
+
+/// Whether a service sets `atMostOne` or `volumeConfigurations`.
+fn is_stateful(spec: &pb::Service) -> bool {
+    !spec.volume_configurations.is_empty()
+        || spec.deployment_configuration.as_ref().is_some_and(|it| it.at_most_one.is_some())
 }
 
 /// Whether a service has two target groups of one load balancer.
@@ -78,6 +84,15 @@ impl Command {
         match self {
             Self::EndAgent(_) => 1,
             Self::SetInstanceHealth(..) => 12,
+            Self::Volume(_) => 12,
+            Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,
+            Self::StartTasks(StartTasks { tasks, .. }) | Self::QueueTasks(QueueTasks { tasks, .. })
+                if tasks.iter().any(|task| !task.scheduling.volumes.is_empty()) =>
+            {
+                12
+            }
+            Self::CreateService(service) if is_stateful(&service.spec) => 12,
+            Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_stateful(spec)) => 12,
             Self::PutRole(_)
             | Self::DeleteRole(_)
             | Self::PutIdentityProvider(_)

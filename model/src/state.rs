@@ -33,6 +33,7 @@ use crate::service::{Service, ServiceStatus};
 use crate::task::Task;
 use crate::task_definition::TaskDefinition;
 use crate::time::Timestamp;
+use crate::volume::Volume;
 
 mod companion;
 mod history;
@@ -121,6 +122,9 @@ pub struct State {
     /// By id.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) certificates: OrdMap<String, Arc<Certificate>>,
+    /// By cluster and name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,

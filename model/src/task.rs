@@ -13,14 +13,16 @@ use serde::{Deserialize, Serialize};
 use crate::elb::Standing;
 use crate::id::{ClusterName, DeploymentId, InstanceId, ServiceKey, ServiceName, TaskDefinitionKey, TaskId};
 use crate::network::Membership;
-use crate::placement::{Decision, PlacementRules};
 use crate::resource::Requirements;
 use crate::task_definition::{Facts, Tag};
 use crate::time::Timestamp;
 use crate::wire::Wire;
 
+mod scheduling;
 mod shown;
 pub mod step;
+
+pub use scheduling::{Queueing, Scheduling};
 
 /// One running of a task definition on one instance. It never moves: a replacement is another task.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -76,38 +78,6 @@ pub struct Task {
     /// How it stands with the load balancers of its service, once proxies know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<Standing>,
-}
-
-/// What the placer was asked for a task, and what it chose besides the instance.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scheduling {
-    /// Constraints and strategies of the call; those of a service's task are its service's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rules: Option<Arc<PlacementRules>>,
-    /// The task that it takes the place of, which stays until this one is healthy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaces: Option<TaskId>,
-    /// The GPUs that its containers have to themselves, in the order of the containers.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub gpu_ids: Vec<String>,
-    /// Why it was placed where it is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub decision: Option<Arc<Decision>>,
-    /// How it may wait for a place, if it may.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub queue: Option<Queueing>,
-}
-
-/// How a task waits for a place.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Queueing {
-    /// Those of a higher one come first.
-    pub priority: i32,
-    /// When it is given up; never when there is none.
-    pub deadline: Option<Timestamp>,
-    /// Since when instances are kept free for it, because others have been passing it.
-    #[serde(default)]
-    pub claimed_at: Option<Timestamp>,
 }
 
 /// Who wants a task.
@@ -298,7 +268,9 @@ impl Task {
     /// Whether it should stop, and waits until nobody sends it requests any more.
     pub fn is_held(&self) -> bool {
         let is_known = matches!(self.standing, Some(Standing::Healthy | Standing::Unhealthy));
-        self.desired == DesiredStatus::Stopped && is_known && self.observed.last_status == TaskStatus::Running
+        // The replacement of an exclusive task waits for it, so draining would only prolong the outage.
+        let drains = is_known && !self.scheduling.is_exclusive();
+        self.desired == DesiredStatus::Stopped && drains && self.observed.last_status == TaskStatus::Running
     }
 
     /// What its agent is told.

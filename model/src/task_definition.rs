@@ -7,6 +7,7 @@ use crate::id::{Family, TaskDefinitionKey};
 use crate::placement::Constraint;
 use crate::resource::{PortSet, Requirements};
 use crate::time::Timestamp;
+use crate::volume::Claim;
 use crate::wire::Wire;
 
 /// One immutable revision of a family. Only its status changes.
@@ -71,6 +72,9 @@ pub struct Facts {
     /// Ephemeral storage of the task as a whole, in MiB.
     #[serde(default)]
     pub disk_mib: u32,
+    /// The persistent volumes that it mounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<Claim>,
 }
 
 /// The attribute of instances that can give a container its secrets as files.

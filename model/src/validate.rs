@@ -54,6 +54,7 @@ pub mod task_definition;
 pub mod task_endpoint;
 pub mod task_protection;
 pub mod task_set;
+pub mod volume;
 
 /// What a request may know besides itself and the view.
 #[derive(Clone, Debug)]

@@ -33,4 +33,5 @@ pub mod shutdown;
 pub mod telemetry;
 pub mod tls;
 pub mod token;
+pub mod volume_archive;
 pub mod watchdog;

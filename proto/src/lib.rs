@@ -124,6 +124,11 @@ pub mod scheduler {
     version!(v1, "berth.scheduler.v1");
 }
 
+/// Persistent volumes.
+pub mod volume {
+    version!(v1, "berth.volume.v1");
+}
+
 /// The encoded descriptor set of the whole schema, for reflection and for walking messages by name.
 pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptor_set.bin"));
 

@@ -43,6 +43,7 @@ mod task_sets;
 mod together;
 mod traces;
 mod traffic;
+mod volumes;
 
 use std::time::Duration;
 

@@ -53,6 +53,8 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
     };
     let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
     let parts = engine::Parts {
+        volumes: Default::default(),
+        lease: Arc::default(),
         runtime: runtime.clone(),
         ledger: ledger.clone(),
         reports: Vec::new(),

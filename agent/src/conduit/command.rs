@@ -56,7 +56,7 @@ async fn push(mut output: reach::Output, outlet: &Outlet) -> Result<(), Broken> 
 }
 
 /// Its exit code, once it has one: a command may close its output and go on.
-async fn exit_code(runtime: &dyn Runtime, id: &str) -> Ended {
+pub(super) async fn exit_code(runtime: &dyn Runtime, id: &str) -> Ended {
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1), Entropy::system());
     loop {
         if let Some(code) = runtime.exec_exit_code(id).await? {

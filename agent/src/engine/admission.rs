@@ -11,6 +11,8 @@ use berth_model::task::step::Action;
 
 use super::Loop;
 use super::operation::has_port_ranges;
+use crate::manifest::DesiredTask;
+use crate::task::{Standing, Task};
 
 // === impl Loop ===
 
@@ -25,19 +27,22 @@ impl Loop {
         let timeout_ms = i64::try_from(self.options.admission_timeout.as_millis()).unwrap_or(i64::MAX);
         let deadline_ms = task.arrived_at_ms().saturating_add(timeout_ms);
         let needed = task.desired().definition.requirements(|_| true);
-        match self.shortage(&needed) {
+        let free = match self.predecessor(task) {
+            Some(other) => Err(format!("task {other} has not exited")),
+            None => self.shortage(&needed).map_err(|short| list(&short)),
+        };
+        match free {
             Ok(()) => {
                 self.waiting.remove(id);
                 self.change(id, |task, _| task.admit());
             }
             Err(short) if deadline_ms <= self.clock.unix_ms() => {
                 self.waiting.remove(id);
-                let reason =
-                    format!("Task failed to start: the instance has no room for it ({})", list(&short));
+                let reason = format!("Task failed to start: the instance has no room for it ({short})");
                 self.change(id, |task, now| task.refuse(reason, now));
             }
             Err(short) if self.waiting.insert(id.to_owned()) => {
-                tracing::info!(task = id, short = list(&short), "task waits for what others still hold");
+                tracing::info!(task = id, short, "task waits for what others still hold");
                 self.wakes.insert((deadline_ms, id.to_owned()));
             }
             Err(_) => {}
@@ -73,6 +78,22 @@ impl Loop {
             taken.udp_ports.insert(port);
         }
         Arc::new(taken)
+    }
+
+    /// A task that must exit before this one may start. The controllers wait for it too, unless their state was restored from
+    /// a backup that does not have it.
+    fn predecessor(&self, task: &Task) -> Option<&str> {
+        let new = task.desired();
+        if new.volumes.is_empty() && !new.is_fenced {
+            return None;
+        }
+        let is_related = |old: &DesiredTask| {
+            old.definition.message.family() == new.definition.message.family()
+                || old.volumes.iter().any(|volume| new.volumes.iter().any(|it| it.name == volume.name))
+        };
+        let mut orphans = self.tasks.values().filter(|old| old.standing() == Standing::Orphan);
+        let old = orphans.find(|old| old.is_admitted() && !old.is_finished() && is_related(old.desired()))?;
+        Some(&old.desired().id)
     }
 
     fn shortage(&self, needed: &Requirements) -> Result<(), Vec<Shortage>> {

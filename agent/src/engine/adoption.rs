@@ -72,6 +72,8 @@ pub(super) fn recollect(
         group: String::new(),
         traceparent: String::new(),
         gpu_ids: Vec::new(),
+        volumes: Vec::new(),
+        is_fenced: false,
         security_groups: Vec::new(),
         keeps_off_host: false,
         awaited_ports: Vec::new(),

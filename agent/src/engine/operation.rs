@@ -25,6 +25,7 @@ use super::{Options, Parts, retries};
 use crate::controllers::Controllers;
 use crate::endpoint::Endpoint;
 use crate::file_system::FileSystems;
+use crate::lease::Lease;
 use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::logs::{self, Logs};
@@ -37,7 +38,9 @@ use crate::task::container::{Exit, KILLED};
 use crate::task::hooks::{self, image::Images};
 use crate::task::{Standing, Task};
 use crate::task_files::TaskFiles;
+use crate::volume::registry::Registry;
 
+mod exclusive;
 mod last_words;
 mod launch;
 mod listening;
@@ -121,6 +124,8 @@ pub(super) struct Operator {
     endpoint: Option<Arc<Endpoint>>,
     files: Option<Arc<TaskFiles>>,
     pauses: Arc<Pauses>,
+    volumes: Registry,
+    lease: Arc<Lease>,
     network: Option<Arc<Network>>,
     names: Option<Arc<Names>>,
     controllers: Arc<Controllers>,
@@ -161,6 +166,8 @@ impl Operator {
             endpoint: parts.endpoint.clone(),
             files: parts.files.clone(),
             pauses: parts.pauses.clone(),
+            volumes: parts.volumes.clone(),
+            lease: parts.lease.clone(),
             network: parts.network.clone(),
             names: parts.names.clone(),
             controllers: parts.controllers.clone(),

@@ -271,6 +271,10 @@ impl Runtime for Docker {
         volume::create(&self.client().await?, volume).await
     }
 
+    async fn has_volume(&self, name: &str) -> Result<bool, Error> {
+        volume::exists(&self.client().await?, name).await
+    }
+
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error> {
         volume::of_tasks(&self.client().await?, self.own()).await
     }

@@ -16,7 +16,7 @@ use super::prefetch::Prefetch;
 use super::{Error, Parts, usage};
 use crate::channels::Client;
 use crate::ledger::Verdict;
-use crate::limits;
+use crate::{lease, limits};
 
 /// A controller that names no interval.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(1);
@@ -104,7 +104,10 @@ impl<'a> Stream<'a> {
                     None => return Err(Error::Ended),
                 },
                 // Cancel-safe: a tick that is not taken is due at once the next time.
-                _ = heartbeat.tick() => self.beat()?,
+                _ = heartbeat.tick() => {
+                    self.beat()?;
+                    self.request_lease();
+                }
                 // Cancel-safe: a notification that is not taken is kept for the next wait.
                 () = self.parts.outbox.changed(), if self.send_at.is_none() => {
                     self.send_at = Some(Instant::now() + self.parts.report_delay);
@@ -155,6 +158,13 @@ impl<'a> Stream<'a> {
             }
             Some(Down::StopConfirmation(confirmation)) => {
                 self.parts.engine.confirm(confirmation).await;
+                Ok(())
+            }
+            Some(Down::Lease(lease)) => {
+                if let Err(error) = self.parts.lease.renew(Duration::from_millis(lease.requested_at_ms)).await
+                {
+                    tracing::warn!(%error, "cannot renew the host's lease");
+                }
                 Ok(())
             }
             Some(Down::OpenLogs(request)) => {
@@ -250,6 +260,15 @@ impl<'a> Stream<'a> {
             // The connection's own pings find out whether anybody is there.
             Err(Error::Stuck) => Ok(()),
             result => result,
+        }
+    }
+
+    /// Only hosts with fenced tasks need a lease.
+    fn request_lease(&self) {
+        if self.parts.ledger.manifest().tasks.values().any(|task| task.is_fenced) {
+            let requested_at_ms = u64::try_from(lease::now().unwrap_or_default().as_millis()).unwrap_or(0);
+            // The next heartbeat tries again.
+            let _ = self.push(Up::RenewLease(wire::Lease { requested_at_ms }));
         }
     }
 

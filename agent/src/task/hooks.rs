@@ -63,6 +63,9 @@ pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<
         stop_timeout: stop_timeout(container, surroundings.stop_timeout),
         ..Launch::default()
     };
+    if task.desired().is_fenced {
+        launch.labels.insert(label::FENCED.to_owned(), "true".to_owned());
+    }
     network::add(&context, &mut launch);
     resources::add(&context, &mut launch);
     volumes::add(&context, &mut launch);

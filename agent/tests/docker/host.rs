@@ -93,6 +93,8 @@ impl Host {
         let outbox = Arc::new(Outbox::default());
         let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
         let parts = engine::Parts {
+            volumes: Default::default(),
+            lease: Arc::default(),
             runtime: runtime.clone(),
             ledger: ledger.clone(),
             reports: remembered.reports,

@@ -53,7 +53,7 @@ pub(crate) async fn edge(State(edge): State<Edge>, mut request: Request, next: N
 }
 
 /// What clients call.
-const PACKAGES: [&str; 11] = [
+const PACKAGES: [&str; 12] = [
     "/berth.ecs.v1.",
     "/berth.sts.v1.",
     "/berth.ec2.v1.",
@@ -65,6 +65,7 @@ const PACKAGES: [&str; 11] = [
     "/berth.secretsmanager.v1.",
     "/berth.logs.v1.",
     "/berth.admin.v1.",
+    "/berth.volume.v1.",
 ];
 
 /// Whether clients call it, rather than agents or other controllers.

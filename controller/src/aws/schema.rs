@@ -85,7 +85,7 @@ pub(super) struct Spellings {
 }
 
 /// What the console can ask for beside the packages that are served to AWS clients, and what answers are made of.
-const OWN_PACKAGES: [&str; 3] = ["berth.admin.v1", "berth.scheduler.v1", "berth.agent.v1"];
+const OWN_PACKAGES: [&str; 4] = ["berth.admin.v1", "berth.volume.v1", "berth.scheduler.v1", "berth.agent.v1"];
 
 /// Members of Berth's own have numbers from here on; AWS does not know them.
 pub(super) const OWN_MEMBERS: u32 = 1_000;

@@ -168,6 +168,7 @@ impl Connection {
                 Ok(())
             }
             Some(Message::ManifestReply(reply)) => self.replied(&reply).await,
+            Some(Message::RenewLease(lease)) => self.renew(lease).await,
             Some(Message::StopCandidates(candidates)) => self.confirm(&candidates).await,
             Some(Message::Health(health)) => {
                 self.health = Some(health.into());
@@ -237,6 +238,18 @@ impl Connection {
             }
             None => self.send_difference().await,
         }
+    }
+
+    /// Grants a lease if the current state has the instance connected. See `berth_model::lease`.
+    async fn renew(&mut self, lease: pb::Lease) -> Result<(), End> {
+        let current = tokio::time::timeout(HEARTBEAT_INTERVAL, self.sessions.consensus.linearize()).await;
+        let Ok(Ok(view)) = current else { return Ok(()) };
+        if !view.in_region(self.region.as_ref()).instance(self.instance).is_some_and(|it| it.connected) {
+            return Ok(());
+        }
+        // The agent must first learn which of its tasks were replaced.
+        self.send_difference().await?;
+        self.send(controller_message::Message::Lease(lease)).await
     }
 
     async fn send_whole(&mut self) -> Result<(), End> {

@@ -120,6 +120,8 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         group: task.group.to_string(),
         traceparent: task.traceparent.as_deref().unwrap_or_default().to_owned(),
         gpu_ids: task.scheduling.gpu_ids.clone(),
+        volumes: task.scheduling.volumes.iter().map(|volume| volume.to_message(&task.cluster)).collect(),
+        fenced: task.scheduling.is_fenced,
         security_groups: task
             .network
             .as_ref()

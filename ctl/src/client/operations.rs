@@ -31,6 +31,8 @@ use berth_proto::secretsmanager::v1 as secretsmanager;
 use berth_proto::secretsmanager::v1::secrets_client::SecretsClient;
 use berth_proto::ssm::v1 as ssm;
 use berth_proto::ssm::v1::parameters_client::ParametersClient;
+use berth_proto::volume::v1 as volume;
+use berth_proto::volume::v1::volumes_client::VolumesClient;
 use tonic::Status;
 
 use super::{MAX_ANSWER_BYTES, Repeat, Signed};
@@ -119,6 +121,18 @@ operations! { ecs, ClustersClient:
     ListClustersRequest => ListClustersResponse by list_clusters, safe;
     UpdateClusterRequest => UpdateClusterResponse by update_cluster, safe;
     DeleteClusterRequest => DeleteClusterResponse by delete_cluster, safe;
+}
+
+operations! { volume, VolumesClient:
+    DescribeVolumesRequest => VolumesResponse by describe_volumes, safe;
+    MoveVolumeRequest => VolumesResponse by move_volume, never;
+    ReleaseVolumeRequest => VolumesResponse by release_volume, never;
+    DeleteVolumeRequest => VolumesResponse by delete_volume, never;
+    CancelVolumeOperationRequest => VolumesResponse by cancel_volume_operation, never;
+}
+
+streams! { VolumesClient:
+    volume::BackupVolumeRequest => volume::ArchiveChunk, by backup_volume;
 }
 
 // Registering twice makes two revisions.
@@ -340,6 +354,11 @@ described! { "berth.elb.v2", elb:
     DescribeTargetGroupAttributesRequest, DescribeTargetGroupAttributesResponse, ModifyTargetGroupAttributesRequest,
     ModifyTargetGroupAttributesResponse, DescribeTargetGroupsResponse, DeleteTargetGroupRequest, DeleteTargetGroupResponse, DescribeTargetHealthRequest,
     DescribeTargetHealthResponse,
+}
+
+described! { "berth.volume.v1", volume:
+    DescribeVolumesRequest, MoveVolumeRequest, ReleaseVolumeRequest, DeleteVolumeRequest, CancelVolumeOperationRequest,
+    BackupVolumeRequest, ArchiveChunk, VolumesResponse,
 }
 
 described! { "berth.ssm.v1", ssm:

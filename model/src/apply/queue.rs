@@ -72,7 +72,14 @@ pub(super) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
         let Some(task) = placed(context, placing) else { continue };
         let definition = context.state.task_definition(&task.definition).cloned();
         let constraints = task.scheduling.rules.as_ref().map_or(&[][..], |rules| &rules.constraints);
-        let conditions = definition.as_ref().map(|known| Conditions::new(&known.facts, constraints));
+        let conditions = definition.as_ref().map(|known| {
+            Conditions::new(&known.facts, constraints).in_state(
+                context.state,
+                &task.cluster,
+                None,
+                &known.facts,
+            )
+        });
         let reasons = in_the_way(context.state, &task, conditions.as_ref());
         if reasons.is_empty() {
             context.state.remove_task(task.id);

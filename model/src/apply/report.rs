@@ -61,6 +61,7 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
     }
     note_transition(context, &known, &task);
     rollout::note_phases(context, &known, &task);
+    super::volume::note_use(context, &task);
     rollout::note_images(context, &task, definition.as_deref());
     if task.is_stopped() {
         task.desired = DesiredStatus::Stopped;

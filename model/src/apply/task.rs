@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{APPLIED, Context, UNCHANGED, gone, service};
+use super::{APPLIED, Context, UNCHANGED, gone, service, volume};
 use crate::command::{
     Outcome, RefusedTask, Rejection, Reply, StartTasks, StopTasks, TaskNote, TaskProtection,
 };
@@ -74,7 +74,11 @@ fn start_alike(
         None => first.scheduling.rules.as_ref().map(|rules| rules.constraints.clone()),
     }
     .unwrap_or_default();
-    let conditions = definition.as_ref().map(|definition| Conditions::new(&definition.facts, &constraints));
+    let service = first.service().and_then(|key| context.state.service(&key)).map(AsRef::as_ref);
+    let mut conditions = definition.as_ref().map(|definition| {
+        let facts = &definition.facts;
+        Conditions::new(facts, &constraints).in_state(context.state, &first.cluster, service, facts)
+    });
     for task in tasks {
         if context.state.tasks.contains_key(&task.id) {
             continue;
@@ -82,6 +86,9 @@ fn start_alike(
         let reasons = in_the_way(context.state, task, conditions.as_ref());
         if reasons.is_empty() {
             started.push(task.id);
+            if let Some(conditions) = &mut conditions {
+                conditions.placed_on(task.instance);
+            }
             add(context, task);
             continue;
         }
@@ -118,6 +125,7 @@ pub(super) fn in_the_way(state: &State, task: &Task, conditions: Option<&Conditi
 pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     let mut task = task.clone();
     task.held = task.needs.clone();
+    volume::attach(context, &mut task);
     (task.desired, task.stop, task.observed) = (DesiredStatus::Running, None, Observed::default());
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);

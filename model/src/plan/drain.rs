@@ -110,6 +110,12 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
     if service.is_daemon() {
         return "a task of a DAEMON service: it stops when all others have left".to_owned();
     }
+    if let Some(attachment) = task.scheduling.volumes.first() {
+        return format!(
+            "it uses volume {} on this instance: drain with --move-volumes",
+            attachment.claim.name
+        );
+    }
     // A deployment has to leave protected tasks alone that it replaces, wherever they are.
     let is_replaced = service.primary().is_some_and(|primary| task.deployment() != Some(primary.id));
     if let Some(until) = view.protected_until(task.id, now).filter(|_| is_replaced) {

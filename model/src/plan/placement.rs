@@ -158,10 +158,19 @@ impl<'a> Placer<'a> {
             })
             .collect();
         reserve::set_aside(request, &mut candidates);
+        let service = match request.counted {
+            Counted::Service { key, .. } => view.service(key).map(AsRef::as_ref),
+            Counted::Group(_) => None,
+        };
         let mut placer = Self {
             request: *request,
             strategy: in_force(&request.rules.strategy),
-            conditions: Conditions::new(request.facts, &request.rules.constraints),
+            conditions: Conditions::new(request.facts, &request.rules.constraints).in_state(
+                view,
+                request.cluster,
+                service,
+                request.facts,
+            ),
             group: request.counted.group(),
             candidates,
             ranked: None,
@@ -220,7 +229,11 @@ impl<'a> Placer<'a> {
         self.take(at, &ranked.needs);
         ranked.ranking.count_more(ranked.cells[at], 1);
         self.offer(ranked, at);
-        Some(self.candidates[at].instance.id)
+        let id = self.candidates[at].instance.id;
+        if self.conditions.placed_on(id) {
+            *ranked = self.rank(&ranked.needs);
+        }
+        Some(id)
     }
 
     /// What speaks for the candidate that comes next.
@@ -247,6 +260,7 @@ impl<'a> Placer<'a> {
             return Err(Refusal { instance: id, reasons });
         }
         self.take(at, needs);
+        self.conditions.placed_on(id);
         self.ranked = None;
         Ok(())
     }

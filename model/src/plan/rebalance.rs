@@ -28,6 +28,7 @@ use crate::state::State;
 use crate::task::Task;
 use crate::task_definition::TaskDefinition;
 use crate::time::Timestamp;
+use crate::volume::lookup;
 
 use spread::Spread;
 
@@ -96,6 +97,11 @@ pub fn propose(
             Scope::Asked(Some(key)) => service.key == *key,
         };
         if !is_asked {
+            continue;
+        }
+        if service.settings.at_most_one || !lookup::claims_of(view, service).is_empty() {
+            let why = "it uses a persistent volume or runs at most one task";
+            proposal.held_back.push((service.key.clone(), why.to_owned()));
             continue;
         }
         let examined = Examined { view, service, now, policy };

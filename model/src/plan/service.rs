@@ -10,6 +10,7 @@
 //! * A task that ends by itself is replaced once it is STOPPED, because that is when its crash is counted.
 //! * When all is well the plan is empty.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::census::{Census, Part, Present, earliest};
@@ -24,10 +25,12 @@ use crate::fargate;
 use crate::id::{DeploymentId, Ids, ServiceKey, TaskId};
 use crate::interruption;
 use crate::limits::{COMMANDS_PER_PLAN, TASKS_PER_COMMAND};
+use crate::placement::PlacementRules;
 use crate::service::task_set::Controller;
 use crate::service::{CRASH_MEMORY, Deployment, DeploymentStatus, Rollout, Service, ServiceStatus};
 use crate::state::State;
 use crate::task::{DesiredStatus, StopCode, Task};
+use crate::task_definition::Facts;
 use crate::time::Timestamp;
 
 mod alarms;
@@ -35,6 +38,7 @@ mod backoff;
 mod census;
 mod daemon;
 mod events;
+mod exclusive;
 mod health;
 mod hooks;
 mod refusal;
@@ -173,7 +177,14 @@ impl<'a> Round<'a, '_> {
             );
             return (texts, steps, false);
         }
+        if self.awaits_predecessors(census, &mut texts) {
+            return (texts, steps, true);
+        }
         let mut starts = counts.starts();
+        if self.service.settings.at_most_one {
+            // Auto scaling may ask for more.
+            starts.now = starts.now.min(u32::from(census.present.is_empty()));
+        }
         if self.is_held() && self.primary.id == self.target.id {
             // There is nothing before it that could be kept running meanwhile.
             starts = Starts { now: 0, blocked: 0 };
@@ -229,27 +240,43 @@ impl<'a> Round<'a, '_> {
         };
         let leaving = census.not_staying();
         let rules = fargate::placement_of(self.service, self.view);
-        let mut placer = Placer::new(&Request {
-            view: self.view,
-            cluster: &self.service.key.cluster,
-            is_fargate: fargate::is_of(&self.service.spec),
-            rules: &rules,
-            facts: &definition.facts,
-            counted: Counted::Service { key: &self.service.key, leaving: &leaving },
-            zone: None,
-            seed: self.ids.short(),
-        });
+        let mut placer = self.placer(&rules, &definition.facts, &leaving);
         let template = Template::new(self.service, self.primary, definition, self.now);
         let mut placed = start::place(&mut placer, &template, count, self.ids);
         gpu::assign(self.view, &mut placed.tasks);
         fargate::divide_service(self.service, self.view, &leaving, &mut placed.tasks);
-        self.plan.commands.extend(refusal::to_record(self.service, &placed, self.now));
+        self.record_refusals(&placed, texts);
+        placed
+    }
+
+    fn placer<'p>(
+        &mut self,
+        rules: &'p PlacementRules,
+        facts: &'p Facts,
+        leaving: &'p BTreeSet<TaskId>,
+    ) -> Placer<'p>
+    where
+        'a: 'p,
+    {
+        Placer::new(&Request {
+            view: self.view,
+            cluster: &self.service.key.cluster,
+            is_fargate: fargate::is_of(&self.service.spec),
+            rules,
+            facts,
+            counted: Counted::Service { key: &self.service.key, leaving },
+            zone: None,
+            seed: self.ids.short(),
+        })
+    }
+
+    fn record_refusals(&mut self, placed: &Placed, texts: &mut Vec<String>) {
+        self.plan.commands.extend(refusal::to_record(self.service, placed, self.now));
         if let Some(refusals) = &placed.refusals {
             self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
             self.plan.notes.push(refusals.summary());
             texts.push(refusals.event(self.service.key.name.as_str()));
         }
-        placed
     }
 
     fn push_starts(&mut self, mut tasks: Vec<Task>) {

@@ -13,6 +13,7 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
         service_connect_configuration: then.service_connect_configuration,
         platform_version: then.platform_version,
         platform_family: then.platform_family,
+        volume_configurations: then.volume_configurations,
         network_configuration: then.network_configuration,
         ..current.to_owned_message()
     })

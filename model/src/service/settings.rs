@@ -28,6 +28,9 @@ pub struct DeploymentSettings {
     /// How traffic moves to a new revision; none: its tasks take the places of others one by one.
     #[serde(default)]
     pub shifting: Option<Shifting>,
+    /// Never run two tasks at once, even when a host is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_most_one: bool,
 }
 
 /// Alarms that end a deployment.

@@ -96,6 +96,7 @@ impl State {
             autoscaling,
             cloudwatch,
             codedeploy,
+            volumes,
             // In a cluster or of a family, or about something that was.
             task_definitions: _,
             services: _,
@@ -133,5 +134,6 @@ impl State {
             && autoscaling.is_empty()
             && cloudwatch.is_empty()
             && codedeploy.is_empty()
+            && volumes.is_empty()
     }
 }

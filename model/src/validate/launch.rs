@@ -267,9 +267,6 @@ fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) ->
 fn check_runnable(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
     let requirements = definition.container_definitions.iter().flat_map(|one| &one.resource_requirements);
     requirements.map(gpus).try_fold(0, |_, count| count.map(|_| 0))?;
-    if definition.volumes.iter().any(pb::Volume::configured_at_launch) {
-        return Err(unsupported("A volume with configuredAtLaunch"));
-    }
     let trusted = definition.trusted_execution_configuration.as_ref();
     match trusted.map(|trusted| trusted.isolation_mode()) {
         None | Some(pb::IsolationMode::Unspecified | pb::IsolationMode::Shared) => {}

@@ -33,7 +33,7 @@ pub struct Drained {
 pub fn drain(
     request: &scheduler::DrainInstancesRequest,
     view: &State,
-    admission: &Admission,
+    admission: &mut Admission,
 ) -> Result<Drained, ApiError> {
     let cluster = &cluster(&request.cluster, view)?;
     check_names("Container instances", &request.container_instances, NAMES_PER_DESCRIBE)?;
@@ -47,7 +47,12 @@ pub fn drain(
         stop_standalone: request.stop_standalone,
         ..SetInstanceStatus::new(ids.clone(), InstanceStatus::Draining)
     };
-    let command = (!ids.is_empty()).then_some(Command::SetInstanceStatus(command));
+    let mut command = Command::SetInstanceStatus(command);
+    if request.move_volumes {
+        let moves = super::volume::evacuate(&ids, view, &mut admission.ids)?;
+        command = Command::Together(std::iter::once(command).chain(moves).collect());
+    }
+    let command = (!ids.is_empty()).then_some(command);
     Ok(Drained { ids, failures, command })
 }
 

@@ -47,7 +47,11 @@ pub fn register(
         return Err(ApiError::client("Family contains invalid characters."));
     }
     let tags = tag::parse(&request.tags)?;
-    let (definition, facts) = normalize(draft(request))?;
+    let (definition, mut facts) = normalize(draft(request))?;
+    facts.volumes = super::volume::definition::claims(&definition)?;
+    if !facts.volumes.is_empty() {
+        facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
+    }
     let family = Family::new(family);
     let key = TaskDefinitionKey { revision: view.last_revision(&family) + 1, family };
     let command = Command::RegisterTaskDefinition(Box::new(TaskDefinition {

@@ -19,4 +19,5 @@ mod secret;
 mod service;
 mod task;
 mod task_definition;
+mod volume;
 mod world;

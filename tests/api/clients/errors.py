@@ -134,8 +134,8 @@ provoke("ClusterContainsTasksException", "DeleteCluster", cluster="default")
 provoke("ServiceNotActiveException", "UpdateService", service="web", desiredCount=1)
 
 # Tasks.
-provoke("UnsupportedFeatureException", "RunTask", taskDefinition="web", volumeConfigurations=[{"name": "x"}])
-provoke("UnsupportedFeatureException", "StartTask", taskDefinition="web", containerInstances=[instance], volumeConfigurations=[{"name": "x"}])
+provoke("UnsupportedFeatureException", "RunTask", taskDefinition="web", volumeConfigurations=[{"name": "x", "managedEBSVolume": {"roleArn": "x", "snapshotId": "snap-1"}}])
+provoke("UnsupportedFeatureException", "StartTask", taskDefinition="web", containerInstances=[instance], volumeConfigurations=[{"name": "x", "managedEBSVolume": {"roleArn": "x", "snapshotId": "snap-1"}}])
 ecs.run_task(taskDefinition="web", clientToken="once")
 provoke("ConflictException", "RunTask", taskDefinition="web", clientToken="once", count=2)
 provoke("ClientException", "DiscoverPollEndpoint", containerInstance=NOBODY)
@@ -249,10 +249,9 @@ ecs.create_gateway(name="x", infrastructureRoleArn="x", configuration={"hostShar
 provoke("UnsupportedFeatureException", "UpdateGateway", **acl)
 provoke("ResourceNotFoundException", "DisassociateGatewayFromCluster", cluster="default")
 main = {"name": "Main", "image": "x", "portMappings": [{"name": "main", "containerPort": 80}]}
-main["mountPoints"] = [{"sourceVolume": "later", "containerPath": "/later"}]
-size = {"cpu": "256", "memory": "512", "networkMode": "awsvpc", "requiresCompatibilities": ["FARGATE"]}
-later = [{"name": "later", "configuredAtLaunch": True}]
-ecs.register_task_definition(family="later", containerDefinitions=[main], volumes=later, **size)
+size = {"cpu": "1024", "memory": "2048", "networkMode": "awsvpc", "requiresCompatibilities": ["FARGATE"]}
+windows = {"operatingSystemFamily": "WINDOWS_SERVER_2022_CORE"}
+ecs.register_task_definition(family="later", containerDefinitions=[main], runtimePlatform=windows, **size)
 provoke("UnsupportedFeatureException", "CreateExpressGatewayService", taskDefinitionArn="later")
 provoke("ClientException", "CreateExpressGatewayService", taskDefinitionArn="none")
 express = ecs.create_express_gateway_service(infrastructureRoleArn="x", primaryContainer={"image": "x"})["service"]["serviceArn"]

@@ -128,6 +128,9 @@ impl Subject {
         if !self.operator.ledger.has_room() {
             return self.fails(Action::Create, NO_ROOM.to_owned());
         }
+        if let Err(reason) = self.operator.claim_volumes(&desired).await {
+            return self.fails(Action::Create, reason);
+        }
         if needs.secrets {
             match self.secrets(launch.definition.name()).await {
                 Ok(found) => {
@@ -235,6 +238,9 @@ impl Subject {
         };
         // Its host may have restarted since it was made.
         if let Err(reason) = self.limit(&desired).await {
+            return self.fails(Action::Start, reason);
+        }
+        if let Err(reason) = self.operator.check_exclusive(&desired).await {
             return self.fails(Action::Start, reason);
         }
         let runtime = self.operator.runtime.clone();

@@ -107,6 +107,8 @@ impl Host {
         let outbox = Arc::new(Outbox::default());
         let pauses = Pauses::new(runtime.clone(), ledger.instance_id());
         let parts = Parts {
+            volumes: Default::default(),
+            lease: Arc::default(),
             runtime,
             ledger: ledger.clone(),
             reports: remembered.reports,

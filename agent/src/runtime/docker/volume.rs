@@ -43,6 +43,13 @@ pub(super) async fn create(client: &Client, volume: &Volume) -> Result<(), Error
     client.create_volume(request).await.map(drop).map_err(explain)
 }
 
+pub(super) async fn exists(client: &Client, name: &str) -> Result<bool, Error> {
+    match client.inspect_volume(name).await {
+        Err(error) if is_status(&error, 404) => Ok(false),
+        found => found.map(|_| true).map_err(explain),
+    }
+}
+
 /// Volumes with these labels that belong to a task: by their names, the ids of the tasks.
 pub(super) async fn of_tasks(
     client: &Client,

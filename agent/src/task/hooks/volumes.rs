@@ -1,6 +1,8 @@
 //! Volumes: directories of the host, volumes that live as long as their task, those that tasks share, and file systems
 //! of the network.
 
+use berth_model::volume::{Source, task_volume_name};
+use berth_proto::agent::v1::PersistentVolume;
 use berth_proto::ecs::v1 as ecs;
 
 use super::{Context, Task};
@@ -35,7 +37,7 @@ fn of_definition(
         let reason = |reason| format!("ResourceInitializationError: volume {}: {reason}", volume.name());
         made.options = file_system::driver_options(efs, known).map_err(reason)?;
     }
-    if !is_shared(volume) {
+    if !is_shared(volume) && persistent(task, &made.name).is_none() {
         made.labels.extend(of_the_task);
     }
     Ok(made)
@@ -47,8 +49,12 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
         let Some(volume) = volumes.iter().find(|volume| volume.name() == point.source_volume()) else {
             continue;
         };
-        launch.mounts.push(Mount {
-            source: source(context.task, volume),
+        let source = source(context.task, volume);
+        // The engine creates a missing path of `mounts`, and refuses one of `files`.
+        let must_exist =
+            host_path(volume).is_some() && persistent(context.task, &source).is_some_and(|it| it.must_exist);
+        if must_exist { &mut launch.files } else { &mut launch.mounts }.push(Mount {
+            source,
             container_path: point.container_path().to_owned(),
             read_only: point.read_only(),
         });
@@ -58,6 +64,18 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
         format!("{}{mode}", context.unique_name(from.source_container()))
     });
     launch.volumes_from = from.collect();
+    let names: Vec<&str> = context.task.desired().volumes.iter().map(|volume| volume.name.as_str()).collect();
+    if !names.is_empty() {
+        launch.labels.insert(label::VOLUMES.to_owned(), names.join(","));
+    }
+}
+
+/// The task's persistent volume with this source.
+fn persistent<'a>(task: &'a Task, source: &str) -> Option<&'a PersistentVolume> {
+    task.desired()
+        .volumes
+        .iter()
+        .find(|volume| Source::from_message(volume).is_some_and(|it| it.as_str() == source))
 }
 
 fn host_path(volume: &ecs::Volume) -> Option<&str> {
@@ -74,12 +92,6 @@ fn source(task: &Task, volume: &ecs::Volume) -> String {
     match host_path(volume) {
         Some(path) => path.to_owned(),
         None if is_shared(volume) => volume.name().to_owned(),
-        None => unique_name(task, volume.name()),
+        None => task_volume_name(&task.desired().id, volume.name()),
     }
-}
-
-fn unique_name(task: &Task, volume: &str) -> String {
-    let allowed = |char: char| if char.is_ascii_alphanumeric() || char == '_' { char } else { '-' };
-    let volume: String = volume.chars().map(allowed).collect();
-    format!("berth-{}-{volume}", task.desired().id)
 }

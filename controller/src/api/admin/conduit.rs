@@ -145,6 +145,9 @@ fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {
         Some(Target::Dial(dial)) if !(1..=65_535).contains(&dial.port) => {
             Err(ApiError::invalid("A port is a number from 1 to 65535."))
         }
+        Some(Target::Volume(_)) => {
+            Err(ApiError::invalid("Volumes are accessed through the Volumes service."))
+        }
         Some(_) => Ok(()),
         None => Err(ApiError::invalid("The first message says what is wanted of which task.")),
     }

@@ -27,6 +27,7 @@ fn run(definition: &str, constraint: &str) -> Subject {
 
 fn drain(instance: &str, deadline_seconds: Option<u32>) -> pb::DrainInstancesRequest {
     pb::DrainInstancesRequest {
+        move_volumes: false,
         container_instances: vec![instance.to_owned()],
         deadline_seconds,
         stop_standalone: deadline_seconds.is_some(),

@@ -11,6 +11,7 @@ use clap::Args;
 use tokio::time::Instant;
 
 use crate::api;
+use crate::cmd::volume;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::{short, short_id};
@@ -39,6 +40,9 @@ pub(crate) struct Drain {
     /// At the deadline, stop tasks of no service as well
     #[arg(long, requires = "deadline")]
     stop_standalone: bool,
+    /// Move persistent volumes to other instances, and wait for the copies; their tasks stop meanwhile
+    #[arg(long)]
+    move_volumes: bool,
     /// Wait until nothing runs there any more
     #[arg(long)]
     wait: bool,
@@ -58,14 +62,28 @@ pub(super) async fn list(context: &Context, session: &Session) -> Result<(), Fai
 impl Drain {
     pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
         let ids = api::whole_instance_ids(session, &self.instances).await?;
+        let volumes = match volume::on_instances(session, &ids).await {
+            // Older controllers have no volumes.
+            Err(_) if !self.move_volumes => Vec::new(),
+            volumes => volumes?,
+        };
         let request = DrainInstancesRequest {
             cluster: session.cluster.clone(),
             container_instances: ids.clone(),
             deadline_seconds: self.deadline.map(|time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX)),
             stop_standalone: self.stop_standalone,
+            move_volumes: self.move_volumes,
         };
         let response = session.client.call(request).await?;
         found(&response.failures)?;
+        if self.move_volumes {
+            volume::wait(context, session, &volumes, self.timeout).await?;
+        } else if !volumes.is_empty() {
+            context.output.note(&format!(
+                "These persistent volumes and their tasks stay on the instance: {}. Use --move-volumes to move them.",
+                volumes.join(", ")
+            ));
+        }
         if self.wait {
             return self.until_empty(context, &session.patient(), &ids).await;
         }

@@ -29,6 +29,9 @@ pub(super) struct Settings {
     /// Whether a deployment whose tasks keep failing is given up (on), and undone (rollback)
     #[arg(long, value_enum, value_name = "WHAT")]
     pub(super) circuit_breaker: Option<CircuitBreaker>,
+    /// Never run two tasks at once: a host that loses contact stops the task before it is replaced (true or false)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
+    pub(super) at_most_one: Option<bool>,
     /// How a new version gets its requests: rolling, blue-green, canary or linear; also canary=5%/10m and linear=10%/6m, a share and a
     /// time for each step
     #[arg(long, value_parser = strategy, value_name = "HOW")]
@@ -124,6 +127,7 @@ impl Settings {
         self.minimum_healthy_percent.is_some()
             || self.maximum_percent.is_some()
             || self.circuit_breaker.is_some()
+            || self.at_most_one.is_some()
             || self.strategy.is_some()
             || self.bake_time.is_some()
     }
@@ -145,6 +149,7 @@ impl Settings {
         configuration.minimum_healthy_percent =
             self.minimum_healthy_percent.or(configuration.minimum_healthy_percent);
         configuration.maximum_percent = self.maximum_percent.or(configuration.maximum_percent);
+        configuration.at_most_one = self.at_most_one.or(configuration.at_most_one);
         if let Some(breaker) = self.circuit_breaker {
             let before = configuration.deployment_circuit_breaker.take().unwrap_or_default();
             configuration.deployment_circuit_breaker = Some(DeploymentCircuitBreaker {

@@ -10,6 +10,7 @@ use crate::id::InstanceId;
 use crate::limits::REFUSAL_GROUPS;
 use crate::resource::Shortage;
 use crate::time::Timestamp;
+use crate::volume::placement::Obstacle;
 
 /// What every instance of the cluster answered to a task that none could take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +61,10 @@ impl Refusals {
 
     /// The text of the event that a service records. Source: ECS service event messages.
     pub fn event(&self, service: &str) -> String {
+        let mut closest = self.closest().into_iter().flat_map(|closest| &closest.reasons);
+        if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
+            return format!("(service {service}) is waiting for a volume: {}.", reason.detail());
+        }
         let why = match self.closest() {
             None => "Reason: No Container Instances were found in your cluster.".to_owned(),
             Some(closest) => {
@@ -194,6 +199,7 @@ impl Reason {
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
             Self::Full(_) => "RESOURCE:TASKS",
+            Self::Volume(..) => "VOLUME",
             Self::Short(Shortage::Cpu { .. }) => "RESOURCE:CPU",
             Self::Short(Shortage::Memory { .. }) => "RESOURCE:MEMORY",
             Self::Short(Shortage::TcpPort(_)) => "RESOURCE:PORTS",
@@ -216,6 +222,7 @@ impl Reason {
             Self::MemberOf(expression) => format!("memberOf {expression}"),
             Self::DistinctInstance => "distinctInstance".to_owned(),
             Self::Full(_) => "number of tasks".to_owned(),
+            Self::Volume(name, obstacle) => obstacle.summary(name),
             Self::Short(Shortage::Cpu { .. }) => "cpu".to_owned(),
             Self::Short(Shortage::Memory { .. }) => "memory".to_owned(),
             Self::Short(Shortage::Gpu { .. }) => "gpu".to_owned(),
@@ -238,6 +245,7 @@ impl Reason {
                 "encountered error \"DistinctInstance placement constraint unsatisfied.\""
             }
             Self::Full(_) => "encountered error \"RESOURCE:TASKS\"",
+            Self::Volume(..) => "cannot provide a volume required by your task",
             Self::Short(Shortage::Cpu { .. }) => "has insufficient CPU units available",
             Self::Short(Shortage::Memory { .. }) => "has insufficient memory available",
             Self::Short(Shortage::Gpu { .. }) => "has insufficient GPU resource available",
@@ -260,6 +268,7 @@ impl Reason {
             Self::MemberOf(expression) => format!("memberOf {expression} does not hold"),
             Self::DistinctInstance => "it has a task of this group already".to_owned(),
             Self::Full(tasks) => format!("it has {tasks} tasks, as many as it may have"),
+            Self::Volume(name, obstacle) => obstacle.detail(name),
             Self::Short(shortage) => shortage.to_string(),
             Self::Architecture { needed, has } if has.is_empty() => {
                 format!("the task is for {needed}, the instance does not say what it is")
@@ -279,6 +288,9 @@ impl Reason {
             Self::Disconnected | Self::Impaired(_) => 2,
             Self::NotActive(_) => 3,
             Self::Missing => 4,
+            // Whatever its state, the volume's host is the closest match.
+            Self::Volume(_, Obstacle::Elsewhere(_)) => 5,
+            Self::Volume(..) => 0,
         }
     }
 
@@ -298,6 +310,7 @@ impl Reason {
             | Self::Attribute(_)
             | Self::MemberOf(_)
             | Self::DistinctInstance
+            | Self::Volume(..)
             | Self::Architecture { .. }
             | Self::AwaitsDaemon(_)
             | Self::Full(_) => 0,

@@ -304,7 +304,7 @@ fn is_true(reason: &Reason, instance: &ContainerInstance, needs: &Requirements) 
         Reason::Disconnected => !instance.connected,
         Reason::Impaired(_) => instance.health.checks.impairment().is_some(),
         Reason::Attribute(name) => !instance.has_attribute(name),
-        Reason::MemberOf(_) | Reason::DistinctInstance | Reason::AwaitsDaemon(_) => true,
+        Reason::MemberOf(_) | Reason::DistinctInstance | Reason::AwaitsDaemon(_) | Reason::Volume(..) => true,
         Reason::Architecture { needed, .. } => {
             instance.attribute(crate::attribute::CPU_ARCHITECTURE) != Some(needed)
         }

@@ -183,6 +183,7 @@ impl Round<'_, '_> {
         let mut task = Template::new(self.service, target, definition, self.now).into_task();
         task.owner = Owner::Hook { service: self.service.key.name.clone() };
         task.group = Arc::from(group);
+        task.scheduling.is_fenced = false;
         task.definition = definition.key.clone();
         if definition.key != target.task_definition {
             task.images = None;

@@ -77,7 +77,7 @@ impl Template {
             desired: DesiredStatus::Running,
             stop: None,
             observed: Observed::default(),
-            scheduling: Scheduling::default(),
+            scheduling: Scheduling { is_fenced: service.settings.at_most_one, ..Scheduling::default() },
             version: 1,
             images: images.cloned().map(Arc::new),
             unhealthy_at: None,

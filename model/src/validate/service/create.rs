@@ -19,7 +19,7 @@ use crate::task_definition::TaskDefinition;
 use crate::validate::draft::Draft;
 use crate::validate::gateway::route;
 use crate::validate::launch::{self, Launch, Launched};
-use crate::validate::{Accepted, Admission, name, tag};
+use crate::validate::{Accepted, Admission, name, tag, volume};
 use crate::wire::Wire;
 
 /// Source: ECS API, `CreateService.clientToken`.
@@ -69,6 +69,7 @@ pub fn create(
         build(request, key.clone(), (definition, launched, connected.configuration), view, admission)?;
     strategy::check(&service.spec, &service.settings, view)?;
     let service = rebalancing::created(request.availability_zone_rebalancing, service)?;
+    volume::launch::check_service(&service.spec, &service.settings, service.desired_count, definition)?;
     check_existing(view, &service)?;
     check_quota(view, &key.cluster)?;
     let command = connect::together(connected.names, Command::CreateService(Box::new(service)));
@@ -129,7 +130,6 @@ fn extras(request: &pb::CreateServiceRequest) -> Extras<'_> {
     Extras {
         scheduling: request.scheduling_strategy,
         controller: request.deployment_controller.as_ref(),
-        volumes: &request.volume_configurations,
         lattice: &request.vpc_lattice_configurations,
         monitoring: request.monitoring.as_ref(),
         role: request.role.as_deref(),
@@ -215,6 +215,7 @@ fn build(
         platform_version: launched.as_ref().and_then(|launched| launched.platform_version.clone()),
         capacity_provider_strategy: launched.map(|launched| launched.strategy).unwrap_or_default(),
         deployment_configuration: Some(parsed.echo),
+        volume_configurations: request.volume_configurations.clone(),
         placement_constraints: request.placement_constraints.clone(),
         placement_strategy: request.placement_strategy.clone(),
         network_configuration: launch::echo(request.network_configuration.as_ref()),

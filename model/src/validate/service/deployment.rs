@@ -37,6 +37,10 @@ pub(super) fn parse(
             settings.breaker = parse_breaker(breaker)?;
             echo.deployment_circuit_breaker = Some(*breaker);
         }
+        if let Some(at_most_one) = given.at_most_one {
+            settings.at_most_one = at_most_one;
+            echo.at_most_one = at_most_one.then_some(true);
+        }
         if let Some(early) = &given.early_success_criteria {
             settings.early_success = early_success(early)?;
             echo.early_success_criteria = Some(*early);

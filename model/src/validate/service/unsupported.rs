@@ -11,7 +11,6 @@ use crate::validate::unsupported;
 pub(super) struct Extras<'a> {
     pub(super) scheduling: Option<i32>,
     pub(super) controller: Option<&'a pb::DeploymentController>,
-    pub(super) volumes: &'a [pb::ServiceVolumeConfiguration],
     pub(super) lattice: &'a [pb::VpcLatticeConfiguration],
     pub(super) monitoring: Option<&'a pb::MonitoringConfiguration>,
     pub(super) role: Option<&'a str>,
@@ -30,7 +29,6 @@ impl Extras<'_> {
             return Err(ApiError::invalid("healthCheckGracePeriodSeconds must not be negative."));
         }
         let asked = [
-            (!self.volumes.is_empty(), "A service with volumeConfigurations"),
             (!self.lattice.is_empty(), "A service with vpcLatticeConfigurations"),
             (
                 self.monitoring.is_some_and(|monitoring| !monitoring.metric_configurations.is_empty()),

@@ -22,7 +22,7 @@ use crate::validate::capacity_provider::strategy::filled;
 use crate::validate::draft::Draft;
 use crate::validate::gateway::route;
 use crate::validate::launch::{self, Launch};
-use crate::validate::{Accepted, Admission, name};
+use crate::validate::{Accepted, Admission, name, volume};
 use crate::wire::Wire;
 
 /// UpdateService. Of its members taskDefinition, networkConfiguration, loadBalancers, serviceRegistries,
@@ -82,6 +82,13 @@ pub(in crate::validate) fn deploy(
         let bounds = parsed.as_ref().map_or(service.bounds, |parsed| parsed.bounds);
         daemon::check(request.desired_count, &spec.placement_strategy, bounds)?;
     }
+    let count = request.desired_count.map_or(Ok(service.desired_count), desired_count)?;
+    volume::launch::check_service(
+        &spec,
+        parsed.as_ref().map_or(&service.settings, |it| &it.settings),
+        count,
+        own,
+    )?;
     let starts = starts_deployment(request, service, &spec, definition.map(AsRef::as_ref));
     if let Some(definition) = definition.filter(|_| starts) {
         let cluster = name::active_cluster(Some(service.key.cluster.as_str()), view)?;
@@ -173,7 +180,6 @@ fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {
     Extras {
         scheduling: None,
         controller: request.deployment_controller.as_ref(),
-        volumes: items(request.volume_configurations.as_ref(), |list| &list.items),
         lattice: items(request.vpc_lattice_configurations.as_ref(), |list| &list.items),
         monitoring: request.monitoring.as_ref(),
         role: None,
@@ -190,6 +196,9 @@ fn spec(
     let mut spec = service.spec.to_owned_message();
     if let Some(list) = &request.placement_constraints {
         spec.placement_constraints.clone_from(&list.items);
+    }
+    if let Some(list) = &request.volume_configurations {
+        spec.volume_configurations.clone_from(&list.items);
     }
     if let Some(list) = &request.placement_strategy {
         spec.placement_strategy.clone_from(&list.items);
@@ -272,6 +281,9 @@ fn starts_deployment(
     request.force_new_deployment()
         || definition.is_some_and(|definition| definition.key != service.task_definition)
         || spec.network_configuration != service.spec.network_configuration
+        || spec.volume_configurations != service.spec.volume_configurations
+        // A task is fenced or not from its start.
+        || spec.deployment_configuration.as_ref().is_some_and(|it| it.at_most_one() != service.settings.at_most_one)
         || spec.capacity_provider_strategy != service.spec.capacity_provider_strategy
         || spec.load_balancers != service.spec.load_balancers
         || spec.service_registries != service.spec.service_registries

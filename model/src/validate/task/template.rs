@@ -17,7 +17,8 @@ use crate::task_definition::{Facts, Tag, TaskDefinition};
 use crate::time::Timestamp;
 use crate::validate::launch::{self, Launch};
 use crate::validate::task_definition::size::is_fargate_size;
-use crate::validate::{Admission, name, tag, unsupported};
+use crate::validate::{Admission, name, tag, volume};
+use crate::volume::{Attachment, Claim, Source, task_volume_name};
 use crate::wire::Wire;
 
 const GROUP_LENGTH: usize = 255;
@@ -64,6 +65,8 @@ pub(super) struct Template<'a> {
     /// The rules, when there are any.
     kept_rules: Option<Arc<PlacementRules>>,
     network: Option<Arc<Membership>>,
+    /// The `configuredAtLaunch` volume that outlives the task as a persistent volume.
+    retained_volume: Option<String>,
     now: Timestamp,
 }
 
@@ -111,14 +114,12 @@ impl Call<'_> {
             kept_rules: (rules != PlacementRules::default()).then(|| Arc::new(rules.clone())),
             rules,
             network: Membership::of(self.launch.network).map(Arc::new),
+            retained_volume: volume::launch::check_task(self.volumes, definition)?,
             now: admission.now,
         })
     }
 
     fn check(&self) -> Result<(), ApiError> {
-        if !self.volumes.is_empty() {
-            return Err(unsupported("volumeConfigurations"));
-        }
         let lengths = [
             ("group", self.group, GROUP_LENGTH),
             ("startedBy", self.started_by, self.started_by_length),
@@ -167,6 +168,11 @@ fn check_size(facts: &Facts) -> Result<(), ApiError> {
 impl Template<'_> {
     pub(super) fn task(&self, id: TaskId, instance: InstanceId, decision: Option<Decision>) -> Task {
         let decision = decision.map(Arc::new);
+        let retained = self.retained_volume.iter().map(|volume| {
+            let name = task_volume_name(&id.to_string(), volume);
+            let claim = Claim { source: Source::Docker(name.clone()), name, is_writable: true };
+            Attachment { claim, epoch: 0, must_exist: false }
+        });
         Task {
             id,
             cluster: self.cluster.clone(),
@@ -185,7 +191,12 @@ impl Template<'_> {
             desired: DesiredStatus::Running,
             stop: None,
             observed: Observed::default(),
-            scheduling: Scheduling { rules: self.kept_rules.clone(), decision, ..Scheduling::default() },
+            scheduling: Scheduling {
+                rules: self.kept_rules.clone(),
+                decision,
+                volumes: retained.collect(),
+                ..Scheduling::default()
+            },
             version: 1,
             images: None,
             unhealthy_at: None,

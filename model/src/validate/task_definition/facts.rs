@@ -39,6 +39,7 @@ pub(super) fn compute(
             .collect(),
         cpu_architecture: cpu_architecture(definition),
         disk_mib: disk_mib(definition),
+        volumes: Vec::new(),
     }
 }
 

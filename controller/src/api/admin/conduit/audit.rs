@@ -157,6 +157,7 @@ fn action(open: &OpenConduit) -> String {
         Some(Target::Command(command)) => format!("run {:?}", command.arguments),
         Some(Target::ReadFiles(files)) => format!("read {}", files.path),
         Some(Target::StatFile(file)) => format!("look at {}", file.path),
+        Some(Target::Volume(_)) => "volume access".to_owned(),
         Some(Target::WriteFiles(files)) => format!("write {}", files.path),
         Some(Target::Dial(dial)) if dial.host.is_empty() => format!("connect to port {}", dial.port),
         Some(Target::Dial(dial)) => format!("connect to {}:{}", dial.host, dial.port),

@@ -73,6 +73,13 @@ pub(super) fn deployments(
             platform_family: spec.platform_family.clone(),
             network_configuration: spec.network_configuration.clone(),
             service_connect_configuration: connect::shown(service, deployment.id),
+            volume_configurations: service
+                .records
+                .revisions
+                .get(&deployment.id)
+                .map_or(&service.spec, |it| &it.spec)
+                .volume_configurations
+                .clone(),
             service_connect_resources: resources.clone(),
             rollout_state: Some(rollout(deployment.rollout).into()),
             rollout_state_reason: text(&deployment.rollout_reason),

@@ -1,0 +1,91 @@
+//! `berth-agent lease-guard FILE DOCKER_HOST INSTANCE`: stops fenced containers when the host's lease expires.
+//!
+//! It holds a handle to the first process of each, so it can kill them even if the engine hangs.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::time::Duration;
+
+use berth_model::lease::{DURATION, STOP_TIMEOUT};
+use berth_process::clock::Clock;
+use futures::future::join_all;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use tokio::time::{sleep, timeout};
+
+use crate::limits;
+use crate::runtime::docker::Docker;
+use crate::runtime::{self, Runtime, Status, label};
+
+/// The agent's first argument when it runs as the guard.
+pub const COMMAND: &str = "lease-guard";
+const PERIOD: Duration = Duration::from_secs(1);
+/// How long the engine may take to list containers. With the period, it is well within the controllers' margin.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The running fenced containers, by id, with their first process if it is on this machine.
+type Fenced = BTreeMap<String, Option<OwnedFd>>;
+
+/// Runs until no fenced container is left or can still start.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> io::Result<()> {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let [file, host, instance] = &arguments[..] else {
+        return Err(io::Error::other("usage: lease-guard FILE DOCKER_HOST INSTANCE"));
+    };
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let docker = Docker::new(host.to_string_lossy(), instance.to_string_lossy(), Clock::system());
+        guard(Path::new(file), &docker).await;
+    });
+    Ok(())
+}
+
+async fn guard(file: &Path, runtime: &dyn Runtime) {
+    let mut fenced = Fenced::new();
+    loop {
+        let is_listed = timeout(ENGINE_TIMEOUT, list(runtime, &mut fenced)).await == Ok(Ok(()));
+        let expires_at = expiry(file);
+        let overdue = super::now().unwrap_or(Duration::MAX).saturating_sub(expires_at.unwrap_or_default());
+        if !overdue.is_zero() && !fenced.is_empty() {
+            stop(runtime, &fenced).await;
+            let _ = writeln!(
+                io::stderr(),
+                "the host's lease expired: stopped {} containers of atMostOne services",
+                fenced.len()
+            );
+            fenced.clear();
+        } else if expires_at.is_none() || (is_listed && overdue > limits::START_TIMEOUT + DURATION) {
+            return;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+fn expiry(file: &Path) -> Option<Duration> {
+    Some(Duration::from_secs(u64::from_le_bytes(*std::fs::read(file).ok()?.first_chunk()?)))
+}
+
+async fn list(runtime: &dyn Runtime, fenced: &mut Fenced) -> Result<(), runtime::Error> {
+    let mut running = runtime.list().await?;
+    running.retain(|it| it.status == Status::Running && it.labels.contains_key(label::FENCED));
+    fenced.retain(|id, _| running.iter().any(|it| it.runtime_id == *id));
+    for container in running {
+        fenced.entry(container.runtime_id).or_default();
+    }
+    // Every time, because a restart policy gives a container a new process.
+    for (id, process) in fenced {
+        let pid = runtime.first_process(id).await?.and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        *process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+    }
+    Ok(())
+}
+
+async fn stop(runtime: &dyn Runtime, fenced: &Fenced) {
+    let stops = fenced.keys().map(|id| runtime.stop(id, Some(STOP_TIMEOUT)));
+    // Whatever the engine answers, the processes are killed next. That fails for those that have exited.
+    let _ = timeout(STOP_TIMEOUT + PERIOD, join_all(stops)).await;
+    for process in fenced.values().flatten() {
+        let _ = pidfd_send_signal(process, Signal::KILL);
+    }
+}

@@ -1,0 +1,180 @@
+//! The durable record of this host's copies of persistent volumes.
+//!
+//! The controllers' state can be restored from an old backup, and this record cannot. So it decides whether a task may
+//! start on a copy, and whether a copy may be overwritten.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use berth_model::volume::Source;
+use berth_proto::agent::v1::PersistentVolume;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::secret_file;
+
+/// The record. The default has no file and allows everything: simulated hosts have no data.
+#[derive(Clone, Debug, Default)]
+pub struct Registry(Option<Arc<Mutex<PathBuf>>>);
+
+/// What a copy is good for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    /// Its files are being replaced.
+    Incomplete,
+    /// It was imported, and no task has used it yet.
+    Imported,
+    /// Tasks have used it.
+    Used,
+    /// The volume was moved away or deleted.
+    Retired,
+    /// It was retired and removed. Whatever is in its place now is somebody else's.
+    Removed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    cluster: String,
+    name: String,
+    source: Source,
+    epoch: u64,
+    state: State,
+}
+
+// === impl Registry ===
+
+impl Registry {
+    /// The record of an instance, in its agent's data directory.
+    #[must_use]
+    pub fn new(folder: &Path, instance_id: &str) -> Self {
+        Self(Some(Arc::new(Mutex::new(folder.join(format!("volumes-{instance_id}.json"))))))
+    }
+
+    /// The complete copies that are not known to be outdated.
+    pub async fn copies(&self) -> io::Result<Vec<PersistentVolume>> {
+        let entries = self.update(|entries| Ok(entries.clone())).await?;
+        let valid = entries.into_iter().filter(|entry| matches!(entry.state, State::Imported | State::Used));
+        let message = |Entry { cluster, name, source, epoch, .. }| PersistentVolume {
+            cluster,
+            name,
+            source: Some(source.to_message()),
+            epoch,
+            must_exist: true,
+        };
+        Ok(valid.map(message).collect())
+    }
+
+    /// Whether the volume's source holds only what an earlier move left behind, and so may be overwritten or removed.
+    pub async fn is_disposable(&self, volume: &PersistentVolume) -> io::Result<bool> {
+        let (source, name) = (Source::from_message(volume), volume.name.clone());
+        self.update(move |entries| {
+            let same = entries.iter().filter(|it| Some(&it.source) == source.as_ref() && it.state != State::Removed);
+            Ok(matches!(same.collect::<Vec<_>>()[..], [only] if only.name == name && only.state != State::Used))
+        })
+        .await
+    }
+
+    /// Fails if the copy here is not the volume's valid content.
+    pub async fn check(&self, volume: &PersistentVolume) -> io::Result<()> {
+        let volume = volume.clone();
+        self.update(move |entries| check(entries, &volume, State::Used)).await
+    }
+
+    /// Records the state of a copy before it is acted on. Fails if the request is outdated.
+    pub async fn mark(&self, volume: &PersistentVolume, state: State) -> io::Result<()> {
+        let volume = volume.clone();
+        self.update(move |entries| {
+            check(entries, &volume, state)?;
+            let source = Source::from_message(&volume).ok_or_else(|| io::Error::other("it has no source"))?;
+            let entry =
+                Entry { cluster: volume.cluster, name: volume.name, source, epoch: volume.epoch, state };
+            match entries.iter_mut().find(|known| known.cluster == entry.cluster && known.name == entry.name)
+            {
+                Some(known) => *known = entry,
+                None => entries.push(entry),
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn update<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Vec<Entry>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let Some(path) = self.0.clone() else { return change(&mut Vec::new()) };
+        let update = move || {
+            let path = path.lock();
+            let before: Vec<Entry> = match fs::read(&*path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+                bytes => serde_json::from_slice(&bytes?)
+                    .map_err(|error| io::Error::other(format!("{} is damaged: {error}", path.display())))?,
+            };
+            let mut entries = before.clone();
+            let result = change(&mut entries)?;
+            if entries != before {
+                secret_file::write(&path, &serde_json::to_vec(&entries)?)?;
+                fs::File::open(path.with_file_name("."))?.sync_all()?;
+            }
+            Ok(result)
+        };
+        tokio::task::spawn_blocking(update).await?
+    }
+}
+
+fn check(entries: &[Entry], volume: &PersistentVolume, state: State) -> io::Result<()> {
+    let Some(known) = entries.iter().find(|it| it.cluster == volume.cluster && it.name == volume.name) else {
+        return Ok(());
+    };
+    if volume.epoch < known.epoch {
+        return Err(io::Error::other("it was moved or restored after this request was made"));
+    }
+    match known.state {
+        _ if state != State::Used || !volume.must_exist => Ok(()),
+        State::Incomplete => Err(io::Error::other("a restore was interrupted; restore it again")),
+        State::Retired | State::Removed => {
+            Err(io::Error::other("the copy on this instance is outdated; the volume was moved or deleted"))
+        }
+        State::Imported | State::Used => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn volume(epoch: u64) -> PersistentVolume {
+        let source = Some(Source::Docker("db".into()).to_message());
+        PersistentVolume { cluster: "default".into(), name: "db".into(), source, epoch, must_exist: true }
+    }
+
+    #[tokio::test]
+    async fn no_task_starts_on_a_copy_that_was_moved_away() {
+        let folder = tempfile::tempdir().unwrap();
+        let registry = || Registry::new(folder.path(), "1");
+        registry().mark(&volume(5), State::Used).await.unwrap();
+        assert_eq!(registry().copies().await.unwrap(), [volume(5)]);
+        registry().mark(&volume(9), State::Retired).await.unwrap();
+        assert_eq!(registry().copies().await.unwrap(), []);
+        for task in [volume(5), volume(20), PersistentVolume { must_exist: false, ..volume(5) }] {
+            assert!(registry().mark(&task, State::Used).await.is_err());
+        }
+        let released = PersistentVolume { must_exist: false, ..volume(20) };
+        registry().mark(&released, State::Used).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn imports_and_tasks_exclude_each_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let registry = Registry::new(folder.path(), "1");
+        assert!(!registry.is_disposable(&volume(9)).await.unwrap(), "unknown data is somebody's");
+        registry.mark(&volume(9), State::Incomplete).await.unwrap();
+        assert!(registry.mark(&volume(10), State::Used).await.is_err());
+        registry.mark(&volume(9), State::Imported).await.unwrap();
+        assert!(registry.is_disposable(&volume(9)).await.unwrap());
+        registry.mark(&volume(10), State::Used).await.unwrap();
+        assert!(!registry.is_disposable(&volume(11)).await.unwrap());
+        assert!(registry.mark(&volume(9), State::Incomplete).await.is_err(), "a late import");
+    }
+}

@@ -1,0 +1,174 @@
+//! `berth-agent volume ACTION PATH`: reads and writes the files of a volume, inside a toolbox container.
+//!
+//! GNU tar packs and unpacks. An import is unpacked beside the volume's files and verified there, and only `commit`
+//! replaces them.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use berth_process::volume_archive::{self, Trailer};
+
+use super::tree::{self, STAGING};
+
+/// The agent's first argument when it runs as this tool.
+pub const COMMAND: &str = "volume";
+/// The only member of the archive of a volume that is a single file.
+const SINGLE_FILE: &str = ".berth-file";
+/// How often an empty line on standard error shows that the tool is alive.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+
+/// Runs an action, and prints its error to standard error.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let result = std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::sync_channel::<()>(0);
+        scope.spawn(move || {
+            while ended.recv_timeout(HEARTBEAT) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let _ = writeln!(io::stderr());
+            }
+        });
+        let [action, root] = &arguments[..] else {
+            return Err(io::Error::other("usage: volume ACTION PATH"));
+        };
+        act(&action.to_string_lossy(), Path::new(root), io::stdin().lock(), io::stdout().lock())
+    });
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    let _ = writeln!(io::stderr(), "{error}");
+    ExitCode::FAILURE
+}
+
+fn act(action: &str, root: &Path, input: impl Read, mut output: impl Write) -> io::Result<()> {
+    match action {
+        "probe" => {
+            let (metadata, boot) =
+                (fs::metadata(root)?, fs::read_to_string("/proc/sys/kernel/random/boot_id")?);
+            write!(output, "{}:{}:{} {}", boot.trim(), metadata.dev(), metadata.ino(), tree::size(root)?)?;
+        }
+        "export" => export(root, Some(tree::digest(root)?), &mut output)?,
+        "export-live" => export(root, None, &mut output)?,
+        "import" if root.is_file() || (root.is_dir() && !content(root)?.is_empty()) => {
+            return Err(io::Error::other(
+                "the target instance already has other data in the volume's place; remove it there first",
+            ));
+        }
+        "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,
+        "commit" => commit(root)?,
+        "discard" => remove(&staging(root))?,
+        _ => return Err(io::Error::other(format!("unknown action {action}"))),
+    }
+    output.flush()
+}
+
+fn export(root: &Path, tree: Option<volume_archive::Digest>, mut output: impl Write) -> io::Result<()> {
+    let mut tar = tar(&["--create", "--format=posix", "--sparse", "--warning=no-file-ignored"]);
+    if root.is_dir() {
+        tar.args(["--anchored", &format!("--exclude=./{STAGING}"), "--directory"]).arg(root).arg(".");
+    } else {
+        tar.args(["--absolute-names", &format!("--transform=s/.*/{SINGLE_FILE}/")]).arg(root);
+    }
+    let mut tar = tar.stdout(Stdio::piped()).spawn().map_err(no_tar)?;
+    let archive = volume_archive::copy(tar.stdout.take().expect("it is piped"), &mut output);
+    let status = tar.wait()?;
+    // Status 1: files changed while they were read, as they do in a live backup.
+    if !status.success() && (tree.is_some() || status.code() != Some(1)) {
+        return Err(io::Error::other(format!("tar failed with {status}")));
+    }
+    output.write_all(&Trailer { archive: archive?, tree }.to_bytes())
+}
+
+fn stage(root: &Path, input: impl Read) -> io::Result<Trailer> {
+    let staging = staging(root);
+    remove(&staging)?;
+    fs::create_dir(&staging)?;
+    let mut tar =
+        tar(&["--extract", "--same-owner", "--same-permissions", "--ignore-zeros", "--warning=no-timestamp"]);
+    let mut tar = tar.arg("--directory").arg(&staging).stdin(Stdio::piped()).spawn().map_err(no_tar)?;
+    let trailer = volume_archive::verify(input, tar.stdin.take().expect("it is piped"));
+    let (status, trailer) = (tar.wait()?, trailer?);
+    if !status.success() {
+        return Err(io::Error::other(format!("tar failed with {status}")));
+    }
+    rustix::fs::syncfs(File::open(&staging)?)?;
+    let staged = staged(&staging)?;
+    if root.exists() && root.is_dir() != staged.is_dir() {
+        return Err(io::Error::other("a directory and a single file cannot replace each other"));
+    }
+    if trailer.tree.is_some() && trailer.tree != Some(tree::digest(&staged)?) {
+        return Err(io::Error::other("the unpacked files do not match the checksum of the original"));
+    }
+    Ok(trailer)
+}
+
+fn commit(root: &Path) -> io::Result<()> {
+    let staging = staging(root);
+    let staged = staged(&staging)?;
+    let metadata = fs::metadata(&staged)?;
+    if !root.exists() {
+        fs::rename(&staged, root)?;
+    } else if metadata.is_file() {
+        fs::copy(&staged, root)?;
+    } else {
+        // The root is a mount point, so its entries move instead.
+        content(root)?.iter().try_for_each(|old| remove(old))?;
+        for new in tree::entries(&staged)? {
+            fs::rename(&new, root.join(new.file_name().unwrap_or_default()))?;
+        }
+    }
+    remove(&staging)?;
+    chown(root, Some(metadata.uid()), Some(metadata.gid()))?;
+    fs::set_permissions(root, metadata.permissions())?;
+    Ok(rustix::fs::syncfs(File::open(root)?)?)
+}
+
+fn staging(root: &Path) -> PathBuf {
+    if root.is_dir() {
+        root.join(STAGING)
+    } else {
+        root.with_added_extension(STAGING.trim_start_matches('.'))
+    }
+}
+
+/// What takes the place of the root.
+fn staged(staging: &Path) -> io::Result<PathBuf> {
+    let file = staging.join(SINGLE_FILE);
+    let is_single = tree::entries(staging)? == [file.clone()] && fs::symlink_metadata(&file)?.is_file();
+    Ok(if is_single { file } else { staging.to_owned() })
+}
+
+fn content(root: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(tree::entries(root)?.into_iter().filter(|path| !path.ends_with(STAGING)).collect())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        _ => fs::remove_file(path),
+    }
+}
+
+fn tar(arguments: &[&str]) -> Command {
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--file=-",
+        "--numeric-owner",
+        "--xattrs",
+        "--xattrs-include=*",
+        "--xattrs-exclude=security.selinux",
+    ])
+    .args(arguments);
+    tar
+}
+
+fn no_tar(error: io::Error) -> io::Error {
+    io::Error::other(format!("cannot run GNU tar, which the host needs to copy volumes: {error}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! The volume tool, with real files and the real `tar`.
+
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
+
+use super::*;
+
+fn tool(action: &str, root: &Path, input: &[u8]) -> io::Result<Vec<u8>> {
+    let mut output = Vec::new();
+    act(action, root, input, &mut output).map(|()| output)
+}
+
+fn folder_with(name: &str, text: &str) -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join(name), text).unwrap();
+    folder
+}
+
+#[test]
+fn a_copy_keeps_modes_links_and_holes() {
+    let (source, target) = (folder_with("rows", "1"), folder_with("old", "0"));
+    let (from, to) = (source.path(), target.path());
+    fs::hard_link(from.join("rows"), from.join("-odd\nname")).unwrap();
+    symlink("/nowhere", from.join("link")).unwrap();
+    File::create(from.join("sparse")).unwrap().write_all_at(b"end", 1 << 36).unwrap();
+    let _socket = std::os::unix::net::UnixListener::bind(from.join("socket")).unwrap();
+    fs::set_permissions(from, fs::Permissions::from_mode(0o2750)).unwrap();
+
+    let archive = tool("export", from, &[]).unwrap();
+    assert!(archive.len() < 1 << 20);
+    assert!(tool("import", to, &archive).unwrap_err().to_string().contains("other data"));
+    tool("replace", to, &archive).unwrap();
+    assert!(to.join("old").exists(), "nothing is replaced before the commit");
+    tool("commit", to, &[]).unwrap();
+
+    assert_eq!(
+        tree::entries(to).unwrap(),
+        ["-odd\nname", "link", "rows", "sparse"].map(|name| to.join(name))
+    );
+    assert_eq!(fs::metadata(to).unwrap().mode() & 0o7777, 0o2750);
+    assert_eq!(fs::metadata(to.join("rows")).unwrap().nlink(), 2);
+    assert!(fs::metadata(to.join("sparse")).unwrap().blocks() < 1_000);
+    assert_eq!(tree::digest(to).unwrap(), tree::digest(from).unwrap());
+}
+
+#[test]
+fn a_bad_archive_leaves_the_volume_as_it_was() {
+    let (source, target) = (folder_with("rows", "new"), folder_with("rows", "old"));
+    let archive = tool("export", source.path(), &[]).unwrap();
+    let before = tree::digest(target.path()).unwrap();
+    let mut of_other_files = Vec::new();
+    export(source.path(), Some(before), &mut of_other_files).unwrap();
+    for bad in [&archive[..archive.len() - 512], &of_other_files, &[]] {
+        assert!(tool("replace", target.path(), bad).is_err());
+        tool("discard", target.path(), &[]).unwrap();
+        assert_eq!(tree::entries(target.path()).unwrap().len(), 1);
+        assert_eq!(tree::digest(target.path()).unwrap(), before);
+    }
+}
+
+#[test]
+fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
+    let (source, target) = (folder_with("nginx.conf", "events {}"), folder_with("existing.conf", ""));
+    let file = source.path().join("nginx.conf");
+    for (from, name) in [(&*file, "new.conf"), (&*file, "existing.conf"), (source.path(), "folder")] {
+        let to = target.path().join(name);
+        tool("replace", &to, &tool("export", from, &[]).unwrap()).unwrap();
+        tool("commit", &to, &[]).unwrap();
+        assert_eq!(tree::digest(&to).unwrap(), tree::digest(from).unwrap(), "{name}");
+    }
+    assert_eq!(tree::entries(target.path()).unwrap().len(), 3);
+}

@@ -1,0 +1,135 @@
+//! A container in which the volume tool runs.
+//!
+//! The agent's systemd unit cannot write to volumes, and an archive must not reach other files of the host. So the tool
+//! runs in a container without a network that has the volume, and the host's programs read-only.
+
+use std::path::Path;
+use std::time::Duration;
+
+use berth_model::volume::Source;
+use berth_process::entropy::Entropy;
+use berth_proto::ecs::v1 as ecs;
+
+use super::tool;
+use crate::pause::Pauses;
+use crate::program;
+use crate::runtime::{Error, Launch, Mount, Runtime, Volume, label};
+
+const AGENT: &str = "/berth-agent";
+const MOUNT_POINT: &str = "/volume";
+/// Where `tar` and the shared libraries are.
+const SYSTEM: [&str; 4] = ["/usr", "/bin", "/lib", "/lib64"];
+
+/// A running toolbox.
+pub(crate) struct Toolbox {
+    pub(crate) runtime_id: String,
+    /// The volume's path inside.
+    root: String,
+}
+
+/// What to do about a source that does not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfMissing {
+    Create,
+    Fail,
+}
+
+/// Removes the toolboxes that an earlier agent process left.
+pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
+    for container in runtime.list().await.unwrap_or_default() {
+        if container.labels.contains_key(label::TOOLBOX) {
+            remove(runtime, &container.runtime_id).await;
+        }
+    }
+}
+
+// === impl Toolbox ===
+
+impl Toolbox {
+    /// Starts one. [`Error::NotFound`] means that the source does not exist.
+    pub(crate) async fn start(
+        runtime: &dyn Runtime,
+        pauses: &Pauses,
+        source: &Source,
+        missing: IfMissing,
+    ) -> Result<Self, Error> {
+        let mut launch = launch(pauses, source).await?;
+        let mount = |source: &str| Mount {
+            source: source.to_owned(),
+            container_path: MOUNT_POINT.to_owned(),
+            read_only: false,
+        };
+        let mut root = MOUNT_POINT.to_owned();
+        let runtime_id = if let Source::Path(path) = source {
+            let files = [&launch.files[..], &[mount(path)]].concat();
+            match runtime.create(&Launch { files, ..launch.clone() }).await {
+                Err(error) if error.to_string().contains(&format!("does not exist: {path}")) => {
+                    // Only the archive says whether it is a file or a directory, so the tool creates it in its parent.
+                    let split =
+                        path.trim_end_matches('/').rsplit_once('/').filter(|_| missing == IfMissing::Create);
+                    let (parent, name) = split.ok_or_else(|| Error::NotFound(error.to_string()))?;
+                    launch.mounts.push(mount(&format!("{parent}/")));
+                    root = format!("{MOUNT_POINT}/{name}");
+                    runtime.create(&launch).await?
+                }
+                created => created?,
+            }
+        } else {
+            let name = source.as_str();
+            if !runtime.has_volume(name).await? {
+                if missing == IfMissing::Fail || matches!(source, Source::Driver(_)) {
+                    return Err(Error::NotFound(format!("the Docker volume {name} does not exist")));
+                }
+                runtime.create_volume(&Volume { name: name.to_owned(), ..Volume::default() }).await?;
+            }
+            launch.mounts.push(mount(name));
+            runtime.create(&launch).await?
+        };
+        if let Err(error) = runtime.start(&runtime_id).await {
+            remove(runtime, &runtime_id).await;
+            return Err(Error::Refused(error.to_string()));
+        }
+        Ok(Self { runtime_id, root })
+    }
+
+    /// The command line of an action of the tool.
+    pub(crate) fn command(&self, action: &str) -> Vec<String> {
+        [AGENT, tool::COMMAND, action, &self.root].map(str::to_owned).into()
+    }
+
+    pub(crate) async fn remove(self, runtime: &dyn Runtime) {
+        remove(runtime, &self.runtime_id).await;
+    }
+}
+
+async fn launch(pauses: &Pauses, source: &Source) -> Result<Launch, Error> {
+    let agent = program::own_path()
+        .map_err(|error| Error::Refused(format!("cannot find the agent's binary: {error}")))?;
+    let read_only = |source: &str, path: &str| Mount {
+        source: source.to_owned(),
+        container_path: path.to_owned(),
+        read_only: true,
+    };
+    let system = SYSTEM.into_iter().filter(|path| Path::new(path).exists()).map(|path| read_only(path, path));
+    let labels = [(label::CONTAINER_INSTANCE, pauses.instance_id()), (label::TOOLBOX, source.as_str())];
+    Ok(Launch {
+        name: format!("berth-volume-{:016x}", Entropy::system().u64()),
+        labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        definition: ecs::ContainerDefinition {
+            image: Some(pauses.image().await.map_err(Error::Refused)?.to_owned()),
+            // SELinux would deny access to the host's programs.
+            docker_security_options: vec!["label=disable".to_owned()],
+            ..ecs::ContainerDefinition::default()
+        },
+        network_mode: ecs::NetworkMode::None,
+        files: system.chain([read_only(&agent, AGENT)]).collect(),
+        ..Launch::default()
+    })
+}
+
+async fn remove(runtime: &dyn Runtime, runtime_id: &str) {
+    let stopped = runtime.stop(runtime_id, Some(Duration::ZERO)).await;
+    if let Err(error) = stopped.and(runtime.remove(runtime_id).await) {
+        tracing::warn!(runtime_id, %error, "cannot remove a volume toolbox container");
+    }
+}

@@ -1,0 +1,214 @@
+//! `berth volume`: persistent volumes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use berth_proto::volume::v1 as pb;
+use clap::Subcommand;
+use tokio::time::Instant;
+
+use crate::context::{Context, Session};
+use crate::details::render_all;
+use crate::failure::{Exit, Failure};
+use crate::names::short;
+use crate::progress::Progress;
+use crate::time::parse_duration;
+use crate::wait::POLL;
+use crate::{api, view};
+
+mod transfer;
+
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// Manage persistent volumes
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+A persistent volume lives on one container instance, and its tasks run there. Berth does not replicate it.
+
+Examples:
+  berth volume backup shop_db db.tar
+  berth volume move shop_db --to 3f2a91c0b7e4
+  berth volume restore shop_db db.tar")]
+pub(crate) enum Volume {
+    /// List volumes
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show a volume's instance, writers and last operation
+    Describe {
+        /// Volume names
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+    /// Move a volume to another instance; its tasks stop during the copy
+    Move {
+        /// Volume name
+        name: String,
+        /// Target instance; by default the one with the most free memory that fits
+        #[arg(long, value_name = "INSTANCE")]
+        to: Option<String>,
+        /// How long to wait; the move continues after a timeout
+        #[arg(long, value_parser = parse_duration, default_value = "24h", value_name = "TIME")]
+        timeout: Duration,
+    },
+    /// Save a volume as a tar archive with checksums; its tasks stop during the copy
+    Backup {
+        /// Volume name
+        name: String,
+        /// File to write
+        file: PathBuf,
+        /// Keep the tasks running; not safe for databases
+        #[arg(long)]
+        live: bool,
+    },
+    /// Replace a volume's content with a backup; its tasks stop during the copy
+    Restore {
+        /// Volume name
+        name: String,
+        /// File written by `berth volume backup`
+        file: PathBuf,
+        /// Restore to this instance and bind the volume there, for example after its host was lost
+        #[arg(long, value_name = "INSTANCE")]
+        to: Option<String>,
+    },
+    /// Cancel a move, backup or restore
+    Cancel {
+        /// Volume name
+        name: String,
+    },
+    /// Unbind a volume from its instance, so that its tasks can start elsewhere WITHOUT the data
+    Release {
+        /// Volume name
+        name: String,
+        /// Bind it to whatever data this instance has
+        #[arg(long, value_name = "INSTANCE")]
+        to: Option<String>,
+    },
+    /// Delete an unused volume and its data; files under a host path are kept
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// Volume name
+        name: String,
+    },
+}
+
+/// The names of the volumes on these instances.
+pub(crate) async fn on_instances(session: &Session, instances: &[String]) -> Result<Vec<String>, Failure> {
+    let volumes = describe(session, Vec::new()).await?.volumes.into_iter();
+    let there = volumes
+        .filter(|volume| instances.iter().any(|id| short(id) == short(&volume.container_instance_arn)));
+    Ok(there.map(|volume| volume.name).collect())
+}
+
+/// Shows the progress of the operations on these volumes until all have ended. Fails if one of them did.
+pub(crate) async fn wait(
+    context: &Context,
+    session: &Session,
+    names: &[String],
+    timeout: Duration,
+) -> Result<pb::VolumesResponse, Failure> {
+    if names.is_empty() {
+        return Ok(pb::VolumesResponse::default());
+    }
+    let (session, deadline) = (session.patient(), Instant::now() + timeout);
+    let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
+    loop {
+        // Asking for a deleted volume by name would be an error.
+        let mut response = describe(&session, Vec::new()).await?;
+        response.volumes.retain(|volume| names.contains(&volume.name));
+        let operations: Vec<_> =
+            response.volumes.iter().filter_map(|it| Some((&it.name, it.operation.as_ref()?))).collect();
+        let lines: Vec<_> =
+            operations.iter().map(|(name, it)| format!("{name}: {}", view::volume::operation(it))).collect();
+        if response.volumes.iter().all(|volume| volume.status != "BUSY") {
+            if let Some((name, failed)) =
+                operations.iter().find(|(_, operation)| operation.status == "FAILED")
+            {
+                return Err(Failure::wait_failed(format!(
+                    "the {} of {name} failed: {}",
+                    failed.r#type.to_lowercase(),
+                    failed.message
+                )));
+            }
+            for (line, (_, operation)) in lines.iter().zip(&operations) {
+                let checksum = if operation.checksum.is_empty() { "" } else { ", SHA-256 " };
+                progress
+                    .say(format!("{line}{checksum}{}. {}", operation.checksum, operation.message).trim_end());
+            }
+            return Ok(response);
+        }
+        progress.update_all(&lines);
+        if Instant::now() >= deadline {
+            let failure =
+                Failure::timed_out(format!("still in progress after {timeout:?}: {}", lines.join("; ")));
+            return Err(failure.hint("it continues; see `berth volume describe` and `berth volume cancel`"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+// === impl Volume ===
+
+impl Volume {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let session = &context.connect()?;
+        let (client, cluster, output) = (&session.client, session.cluster.clone(), &context.output);
+        let response = match self {
+            Self::List => describe(session, Vec::new()).await?,
+            Self::Describe { names: wanted } => {
+                let response = describe(session, wanted).await?;
+                let details: Vec<_> = response.volumes.iter().map(view::volume::details).collect();
+                output.result(&response, || names(&response), || render_all(&details, output.surface()))?;
+                return Ok(Exit::Success);
+            }
+            Self::Move { name, to, timeout } => {
+                let container_instance = instance(session, to).await?;
+                let moving = client.call(pb::MoveVolumeRequest { cluster, name, container_instance }).await?;
+                wait(context, session, &names(&moving), timeout).await?
+            }
+            Self::Backup { name, file, live } => {
+                transfer::backup(context, session, pb::BackupVolumeRequest { cluster, name, live }, &file)
+                    .await?;
+                return Ok(Exit::Success);
+            }
+            Self::Restore { name, file, to } => {
+                let container_instance = instance(session, to).await?;
+                let request =
+                    pb::RestoreVolumeRequest { cluster, name, container_instance, data: Vec::new() };
+                transfer::restore(context, session, request, &file).await?
+            }
+            Self::Cancel { name } => client.call(pb::CancelVolumeOperationRequest { cluster, name }).await?,
+            Self::Release { name, to } => {
+                let container_instance = instance(session, to).await?;
+                let released =
+                    client.call(pb::ReleaseVolumeRequest { cluster, name, container_instance }).await?;
+                output.note("No data was copied or deleted. The next task uses what its instance has, or an empty volume.");
+                released
+            }
+            Self::Delete { name } => {
+                let deleting = client.call(pb::DeleteVolumeRequest { cluster, name: name.clone() }).await?;
+                wait(context, session, &names(&deleting), DELETE_TIMEOUT).await?;
+                output.note(&format!("Deleted volume {name}."));
+                return Ok(Exit::Success);
+            }
+        };
+        let table = view::volume::table(&response.volumes, context.now_unix_ms());
+        output.result(
+            &response,
+            || names(&response),
+            || output.table(&table, "The cluster has no persistent volumes."),
+        )?;
+        Ok(Exit::Success)
+    }
+}
+
+async fn describe(session: &Session, names: Vec<String>) -> Result<pb::VolumesResponse, Failure> {
+    session.client.call(pb::DescribeVolumesRequest { cluster: session.cluster.clone(), names }).await
+}
+
+async fn instance(session: &Session, given: Option<String>) -> Result<String, Failure> {
+    Ok(api::whole_instance_ids(session, given.as_slice()).await?.pop().unwrap_or_default())
+}
+
+fn names(response: &pb::VolumesResponse) -> Vec<String> {
+    response.volumes.iter().map(|volume| volume.name.clone()).collect()
+}

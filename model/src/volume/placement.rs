@@ -1,0 +1,169 @@
+//! Where a task with persistent volumes may be placed, and why not elsewhere.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Claim, Kind, Volume, lookup};
+use crate::container_instance::{ContainerInstance, InstanceStatus};
+use crate::id::{ClusterName, InstanceId, TaskId};
+use crate::service::Service;
+use crate::state::State;
+use crate::task::DesiredStatus;
+
+/// Why a volume keeps a task off an instance.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The volume is on this other instance.
+    Elsewhere(InstanceId),
+    /// Its host is draining.
+    HostDraining,
+    /// Its host is not connected.
+    HostLost,
+    /// An operation is in progress.
+    Busy(Kind),
+    /// This writer has not exited yet.
+    Writer(TaskId),
+    /// The volume has this source, and the task definition another.
+    OtherSource(String),
+    /// The service has been using a different copy on this instance.
+    OtherCopy(InstanceId),
+}
+
+/// What the volumes of a task require. It is computed once and checked against many instances.
+#[derive(Debug, Default)]
+pub struct Pins(Vec<Pin>);
+
+#[derive(Debug)]
+struct Pin {
+    name: String,
+    host: Option<InstanceId>,
+    obstacle: Option<Obstacle>,
+}
+
+// === impl Pins ===
+
+impl Pins {
+    /// The requirements of these claims, for a task of a service or a standalone one.
+    pub fn new(view: &State, cluster: &ClusterName, service: Option<&Service>, claims: &[Claim]) -> Self {
+        let pin = |claim: &Claim| {
+            let name = claim.name.clone();
+            match view.volume(cluster, &name) {
+                Some(volume) => {
+                    Pin { name, host: volume.host, obstacle: obstacle(view, volume, service, claim) }
+                }
+                None => {
+                    let of_cluster =
+                        || lookup::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
+                    let host = service.and_then(|service| own_copy(view, service, claim)).or_else(of_cluster);
+                    // Without a record there would be nothing to release, so a deregistered host must not block the task.
+                    let is_registered = |id: &InstanceId| {
+                        view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
+                    };
+                    Pin { name, host: host.filter(is_registered), obstacle: None }
+                }
+            }
+        };
+        let mut pins = Self(claims.iter().map(pin).collect());
+        if pins.is_unbound() {
+            let names =
+                lookup::colocated(view, cluster, claims.iter().map(|claim| claim.name.clone()).collect());
+            let mut hosts = names.iter().filter_map(|name| view.instance(view.volume(cluster, name)?.host?));
+            if let Some(host) = hosts.find(|host| host.takes_tasks()) {
+                pins.bind(host.id);
+            }
+        }
+        pins
+    }
+
+    /// Sends all further tasks to this instance if none was fixed yet. Returns whether that changed anything.
+    pub fn bind(&mut self, host: InstanceId) -> bool {
+        let is_unbound = self.is_unbound();
+        if is_unbound {
+            self.0.iter_mut().for_each(|pin| pin.host = Some(host));
+        }
+        is_unbound
+    }
+
+    /// The volumes that keep the task off this instance.
+    pub fn obstacles<'a>(
+        &'a self,
+        instance: &'a ContainerInstance,
+    ) -> impl Iterator<Item = (&'a str, Obstacle)> {
+        self.0.iter().filter_map(|pin| {
+            let obstacle = match pin.host {
+                Some(host) if host != instance.id => Obstacle::Elsewhere(host),
+                Some(_) if !instance.has_agent() => Obstacle::HostLost,
+                Some(_) if pin.obstacle.is_none() && instance.status == InstanceStatus::Draining => {
+                    Obstacle::HostDraining
+                }
+                Some(_) | None => pin.obstacle.clone()?,
+            };
+            Some((pin.name.as_str(), obstacle))
+        })
+    }
+
+    fn is_unbound(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|pin| pin.host.is_none())
+    }
+}
+
+fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Claim) -> Option<Obstacle> {
+    if let Some(operation) = volume.active_operation() {
+        return Some(Obstacle::Busy(operation.kind));
+    }
+    if volume.source != claim.source && volume.has_data {
+        return Some(Obstacle::OtherSource(volume.source.as_str().to_owned()));
+    }
+    let service = service.filter(|_| claim.is_writable)?;
+    if !volume.is_host_chosen
+        && !volume.services.contains(&service.key.name)
+        && let Some(other) = own_copy(view, service, claim).filter(|host| Some(*host) != volume.host)
+    {
+        return Some(Obstacle::OtherCopy(other));
+    }
+    let mut writers = lookup::users(view, volume).filter(|(_, claim)| claim.is_writable);
+    writers
+        .find(|(task, _)| task.desired == DesiredStatus::Stopped)
+        .map(|(task, _)| Obstacle::Writer(task.id))
+}
+
+fn own_copy(view: &State, service: &Service, claim: &Claim) -> Option<InstanceId> {
+    lookup::earlier_host(view, view.tasks_of(&service.key).map(AsRef::as_ref), claim)
+}
+
+// === impl Obstacle ===
+
+impl Obstacle {
+    /// A few words, the same for all instances.
+    pub fn summary(&self, name: &str) -> String {
+        match self {
+            Self::Elsewhere(_) => format!("volume {name} is on another instance"),
+            Self::HostDraining | Self::HostLost => format!("holds volume {name}"),
+            Self::Busy(_) | Self::Writer(_) => format!("volume {name} is busy"),
+            Self::OtherSource(_) | Self::OtherCopy(_) => format!("volume {name} has two copies"),
+        }
+    }
+
+    /// The reason, and what the user can do.
+    pub fn detail(&self, name: &str) -> String {
+        match self {
+            Self::Elsewhere(host) => format!("volume {name} is on container instance {host}"),
+            Self::HostDraining => format!(
+                "volume {name} is on a draining instance; run `berth volume move {name}`, or activate the instance"
+            ),
+            Self::HostLost => format!(
+                "volume {name} is on an instance that is not connected; if it will not return, use `berth volume restore` or \
+                 `berth volume release`"
+            ),
+            Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),
+            Self::Writer(task) => format!("task {task} still writes to volume {name}"),
+            Self::OtherSource(source) => format!(
+                "volume {name} is stored in {source}, which the task definition does not mount; `berth volume release {name}` \
+                 accepts the new source"
+            ),
+            Self::OtherCopy(host) => format!(
+                "the service has its own copy of volume {name} on container instance {host}; choose the copy to use with \
+                 `berth volume release {name} --to INSTANCE`"
+            ),
+        }
+    }
+}

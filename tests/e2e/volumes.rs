@@ -1,0 +1,187 @@
+//! Persistent volumes and `atMostOne` on hosts with real engines.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use berth_tests::harness::command::{run, signal};
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_hosts, require_shell_image};
+use serde_json::{Value, json};
+
+use super::{LATER, SOON};
+
+const FILL: &str = "cd /rows && head -c 3000000 /dev/urandom >table && ln table hard && ln -s table soft && mkfifo pipe && \
+                    truncate -s 5G sparse && chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 >/files/upload";
+const LIST: &str = "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && du sparse && sha256sum table /files/*";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let mut fleet = Fleet::builder().agents(2).on_hosts().start().await;
+    let shared = json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": "rows"}});
+    let volumes = json!([{"name": "rows", "dockerVolumeConfiguration": shared}, {"name": "files", "host": {"sourcePath": fleet.scratch("files")}}]);
+    register(&fleet, volumes, json!({"berth.volume.files": "files"})).await;
+    fleet.berth(&["service", "create", "db", "-t", "db"]).await.unwrap();
+    let (first, content) = shell(&fleet, &format!("{FILL} && {LIST}")).await;
+    let second = 1 - first;
+    let ids = [0, 1].map(|agent| fleet.instance(agent).to_owned());
+    let backup = fleet.scratch("rows.tar").display().to_string();
+
+    // Data that Berth did not put on the target is never overwritten.
+    let foreign =
+        ["run", "--rm", "--network=none", "-v", "rows:/rows", "berth-shell:1", "touch", "/rows/theirs"];
+    fleet.engine(second).docker(&foreign).unwrap();
+    fails(&fleet, &["volume", "move", "rows"], "other data").await;
+    assert_eq!(shell(&fleet, LIST).await, (first, content.clone()));
+    fleet.engine(second).docker(&["volume", "rm", "rows"]).unwrap();
+
+    // A new leader resumes a move.
+    let leader = Member::Controller(fleet.leader().await);
+    fails(&fleet, &["instance", "drain", &ids[first], "--move-volumes", "--timeout", "0s"], "in progress")
+        .await;
+    until("the copy begins", SOON, async || {
+        ensure!(describe(&fleet, "rows").await?["operation"]["status"] != "STOPPING");
+        Ok(())
+    })
+    .await;
+    fleet.kill(leader);
+    fleet.start(leader).await;
+    assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
+    assert_eq!(describe(&fleet, "rows").await.unwrap()["operation"]["checksum"].as_str().unwrap().len(), 64);
+    assert!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err(), "the old copy is removed");
+    fleet.berth(&["instance", "activate", &ids[first]]).await.unwrap();
+
+    fleet.berth(&["volume", "backup", "rows", &backup, "--live"]).await.unwrap();
+    fleet.berth(&["volume", "backup", "rows", &backup]).await.unwrap();
+    assert!(run(&format!("tar -tf {backup}")).unwrap().contains("./table"));
+    shell(&fleet, "echo changed >/rows/table; touch /rows/later").await;
+    let truncated = fleet.scratch("truncated.tar").display().to_string();
+    fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
+    fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
+    fleet.berth(&["volume", "restore", "rows", &backup]).await.unwrap();
+    assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
+
+    fleet.power_off(Member::Agent(second));
+    shows(&fleet, &["service", "events", "db"], "is on an instance that is not connected").await;
+    assert_eq!(fleet.containers(first).unwrap(), []);
+    fleet.berth(&["volume", "restore", "rows", &backup, "--to", &ids[first]]).await.unwrap();
+    fleet.berth(&["volume", "release", "files", "--to", &ids[first]]).await.unwrap();
+    assert_eq!(shell(&fleet, LIST).await, (first, content));
+
+    // Data that has disappeared is not replaced by an empty volume.
+    fleet.scale("db", 0).await.unwrap();
+    shows(&fleet, &["volume", "describe", "rows"], "AVAILABLE").await;
+    fleet.engine(first).docker(&["container", "prune", "--force"]).unwrap();
+    fleet.engine(first).docker(&["volume", "rm", "rows"]).unwrap();
+    fleet.scale("db", 1).await.unwrap();
+    shows(&fleet, &["events"], "the Docker volume rows is missing").await;
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_volume_configured_at_launch_can_outlive_its_task() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    register(&fleet, json!([{"name": "rows", "configuredAtLaunch": true}]), json!({})).await;
+    let mut volumes = json!([{"name": "rows", "managedEBSVolume": {"roleArn": "any", "sizeInGiB": 1, "volumeType": "gp3"}}]);
+    send(
+        &fleet,
+        &["service", "create", "db", "-t", "db", "-f", "-"],
+        json!({"volumeConfigurations": volumes}),
+    )
+    .await;
+    assert_eq!(shell(&fleet, "grep -c ' /rows ' /proc/mounts").await.1.trim(), "1");
+
+    volumes[0]["managedEBSVolume"]["terminationPolicy"] = json!({"deleteOnTermination": false});
+    let overrides = json!({"containerOverrides": [{"name": "db", "command": ["touch", "/rows/result"]}]});
+    send(
+        &fleet,
+        &["task", "run", "-f", "-"],
+        json!({"taskDefinition": "db", "volumeConfigurations": volumes, "overrides": overrides}),
+    )
+    .await;
+    shows(&fleet, &["volume", "list"], "AVAILABLE").await;
+    let name = fleet.berth(&["volume", "list", "-o", "name"]).await.unwrap().trim().to_owned();
+    assert!(
+        !fleet.engine(0).docker(&["volume", "inspect", &name]).unwrap().contains("berth.task"),
+        "the cleanup would remove it"
+    );
+    let backup = fleet.scratch("result.tar").display().to_string();
+    fleet.berth(&["volume", "backup", &name, &backup]).await.unwrap();
+    assert!(run(&format!("tar -tf {backup}")).unwrap().contains("./result"));
+    fleet.berth(&["volume", "delete", &name]).await.unwrap();
+    assert!(fleet.engine(0).docker(&["volume", "inspect", &name]).is_err());
+    fails(&fleet, &["volume", "describe", &name], "has no volume").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen() {
+    if !require_hosts() || !require_shell_image() {
+        return;
+    }
+    let mut fleet = Fleet::builder().controllers(1).agents(2).on_hosts().start().await;
+    register(&fleet, json!([]), json!({})).await;
+    fleet.berth(&["service", "create", "db", "-t", "db", "--at-most-one"]).await.unwrap();
+    let (first, _) = shell(&fleet, "true").await;
+    let agent = fleet.pid(Member::Agent(first)).unwrap();
+    signal(agent, "STOP");
+    until("the other host runs the task", LATER, async || {
+        ensure!(!fleet.containers(1 - first)?.is_empty());
+        Ok(())
+    })
+    .await;
+    assert_eq!(fleet.containers(first).unwrap(), []);
+    signal(agent, "CONT");
+    shows(&fleet, &["events"], "is STOPPED").await;
+    assert_eq!(shell(&fleet, "true").await.0, 1 - first);
+    fleet.allow_disturbance();
+    fleet.finish().await;
+}
+
+/// Registers `db`, which mounts each volume at its name.
+async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
+    let names = volumes.as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
+    let mounts: Vec<_> =
+        names.map(|name| json!({"sourceVolume": name, "containerPath": format!("/{name}")})).collect();
+    let container = json!({"name": "db", "image": "berth-shell:1", "memory": 64, "mountPoints": mounts, "dockerLabels": labels});
+    let definition = json!({"family": "db", "volumes": volumes, "containerDefinitions": [container]});
+    send(fleet, &["task-definition", "register", "-f", "-"], definition).await;
+}
+
+async fn send(fleet: &Fleet, arguments: &[&str], request: Value) {
+    let output = fleet.berth_piped(arguments, request.to_string().as_bytes()).await.expect("berth runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Waits for the task of `db` and runs a script in it. Returns its agent and the output.
+async fn shell(fleet: &Fleet, script: &str) -> (usize, String) {
+    let task = until("db runs", LATER, async || fleet.running("db", 1).await).await.remove(0);
+    let agent = fleet.agent_of(&task).expect("it is placed");
+    let output = fleet.engine(agent).docker(&["exec", task.containers[0].runtime_id(), "sh", "-c", script]);
+    (agent, output.expect("the script succeeds"))
+}
+
+async fn describe(fleet: &Fleet, name: &str) -> Result<Value> {
+    Ok(fleet.berth_json(&["volume", "describe", name]).await?["volumes"][0].take())
+}
+
+async fn shows(fleet: &Fleet, arguments: &[&str], text: &str) {
+    until(text, LATER, async || {
+        let output = fleet.berth(arguments).await?;
+        ensure!(output.contains(text), "{output}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn fails(fleet: &Fleet, arguments: &[&str], text: &str) {
+    let error = format!("{:#}", fleet.berth(arguments).await.expect_err(text));
+    assert!(error.contains(text), "{error}");
+}
