@@ -172,6 +172,9 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         Some(dir) => Network::open(dir, pauses.clone(), shutdown).await,
         None => None,
     };
+    if let Some((network, names)) = network.as_ref().zip(names.as_ref()) {
+        network.follow_aliases(&names.table());
+    }
     if network.is_some() {
         host.capabilities.extend([TASK_ENI, SHARED].map(str::to_owned));
     }

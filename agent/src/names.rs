@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::endpoint::{self, ADDRESS};
 use crate::secret_file;
 
+mod aliases;
 mod answer;
 mod door;
 pub mod process;
@@ -109,6 +110,11 @@ impl Names {
             let others = upstream::search_domains().into_iter().filter(|other| other != search_domain);
             container.dns_search_domains = std::iter::once(search_domain.to_owned()).chain(others).collect();
         }
+    }
+
+    /// The whole table, as last received or read from disk.
+    pub(crate) fn table(&self) -> wire::Names {
+        self.told.lock().clone()
     }
 
     /// What a controller says of names.

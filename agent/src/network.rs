@@ -33,6 +33,7 @@ use crate::limits;
 use crate::manifest::DesiredTask;
 use crate::pause::Pauses;
 
+mod aliases;
 mod attach;
 mod filter;
 mod firewall;
@@ -46,6 +47,7 @@ pub(crate) mod namespace;
 mod plan;
 mod pool;
 mod tunnel;
+mod virtual_ip;
 
 pub use attach::Attached;
 pub(crate) use kernel::{INSIDE, OVERLAY_PORT};
@@ -65,6 +67,7 @@ pub struct Network {
     pauses: Arc<Pauses>,
     state: Mutex<State>,
     fleet: watch::Sender<Option<Arc<Fleet>>>,
+    aliases: watch::Sender<Vec<wire::AliasNetwork>>,
     wanted: Notify,
     /// By which others know this host in tunnels, or why it can have none.
     public_key: Result<PublicKey, String>,
@@ -121,6 +124,7 @@ impl Network {
             pauses,
             state: Mutex::default(),
             fleet: watch::Sender::new(None),
+            aliases: watch::Sender::default(),
             wanted: Notify::new(),
             public_key,
             kernel: tokio::sync::Mutex::new(kernel),
@@ -255,7 +259,9 @@ impl Network {
             let said = filter::Said { groups: member.groups.clone(), keeps_off_host: member.keeps_off_host };
             (link::name(id), said)
         };
-        let filter = filter::Filter::new(&tasks, &state.members.iter().map(said).collect(), fleet.as_deref());
+        let mut filter =
+            filter::Filter::new(&tasks, &state.members.iter().map(said).collect(), fleet.as_deref());
+        filter.virtual_ips = self.virtual_ips(&state);
         let wanted = plan::Wanted {
             tasks,
             block: fleet.as_ref().and_then(|fleet| fleet.block),

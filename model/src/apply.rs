@@ -31,6 +31,7 @@ mod log;
 mod queue;
 mod region;
 mod report;
+mod restart;
 mod rollout;
 mod secret;
 mod security_group;

@@ -17,6 +17,7 @@ use crate::id::{Generation, ServiceKey};
 use crate::state::State;
 use crate::time::Timestamp;
 
+pub mod alias;
 pub mod connect;
 pub mod found;
 pub mod names;

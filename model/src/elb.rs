@@ -408,6 +408,7 @@ impl Command {
     /// See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
             Self::PutBalancer(balancer) if balancer.key_sets().next().is_some() => 6,
             Self::HoldAddresses(_) => 5,
             Self::PutBalancer(balancer)

@@ -36,6 +36,12 @@ fn is_stateful(spec: &pb::Service) -> bool {
         || spec.deployment_configuration.as_ref().is_some_and(|it| it.at_most_one.is_some())
 }
 
+/// Whether a service has a restart policy or network aliases.
+fn has_compose_settings(spec: &pb::Service) -> bool {
+    spec.restart_policy.is_some()
+        || !crate::discovery::alias::of(spec.service_connect_configuration.as_ref()).is_empty()
+}
+
 /// Whether a service has two target groups of one load balancer.
 fn is_paired(spec: &pb::Service) -> bool {
     spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_some())
@@ -105,6 +111,12 @@ impl Command {
             }
             Self::PlaceTasks(place) if place.placings.iter().any(|one| is_lent(one.decision.as_ref())) => 3,
             Self::RegisterInstance(offer) if offer.address.is_some() => 3,
+            Self::CreateService(service) if has_compose_settings(&service.spec) => 12,
+            Self::UpdateService(update)
+                if update.spec.as_ref().is_some_and(|spec| has_compose_settings(spec)) =>
+            {
+                12
+            }
             Self::CreateService(service) if is_encrypted(&service.spec) => 11,
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_encrypted(spec)) => 11,
             // Who does not know it would give the new revision requests from the start.

@@ -141,6 +141,15 @@ pub struct Trouble {
     /// The last task that failed.
     #[serde(default)]
     pub last_failure: Option<TaskFailure>,
+    /// With a restart policy: how many tasks exited with 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed_count: Option<u32>,
+    /// With a restart policy: how many tasks failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_count: Option<u32>,
+    /// With a restart policy: how many of the failed tasks were not replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_count: Option<u32>,
 }
 
 /// Whether a deployment is the one to reach.

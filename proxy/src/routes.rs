@@ -95,7 +95,9 @@ impl Routes {
             let listener = routes.listener(told, &table.certificates, before);
             let all = if told.is_datagram { &mut routes.datagrams } else { &mut routes.listeners };
             all.insert(at, Arc::new(listener));
-            routes.owned.extend(Some(*at.ip()).filter(|address| !address.is_unspecified()));
+            routes
+                .owned
+                .extend(Some(*at.ip()).filter(|address| !address.is_unspecified() && !told.is_host_address));
         }
         routes.owned.extend(table.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok()));
         routes

@@ -1,5 +1,7 @@
 //! From a question to its answer, as far as it is known here. Pure.
 
+use std::net::Ipv4Addr;
+
 use domain::base::iana::{Class, Opcode, Rcode};
 use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
 use domain::base::name::{Name, ToName as _};
@@ -81,6 +83,23 @@ pub(super) fn answer(
         Ok(None) => said(nothing(&message, Rcode::NOERROR, (domain, zone))),
         Err(_) => said(error(&message, Rcode::SERVFAIL)),
     }
+}
+
+/// The response to a query for a network alias that this client can see.
+pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Option<Vec<u8>> {
+    let message = Message::from_octets(question).ok()?;
+    let is_query = !message.header().qr() && message.header().opcode() == Opcode::QUERY;
+    let asked = message.sole_question().ok().filter(|asked| is_query && asked.qclass() == Class::IN)?;
+    let name = asked.qname().to_string().trim_end_matches('.').to_ascii_lowercase();
+    let addresses = table.aliases.resolve(&name, client)?;
+    if asked.qtype() != Rtype::A {
+        return nothing(&message, Rcode::NOERROR, (&name, ALONE)).ok();
+    }
+    let mut builder = begin(&message, Rcode::NOERROR).ok()?;
+    for address in addresses.into_iter().take(TOLD) {
+        builder.push((asked.qname(), Ttl::from_secs(ALONE.ttl_s), A::new(address))).ok()?;
+    }
+    Some(finish(&message, builder.additional()))
 }
 
 /// The question that leads on from an alias.

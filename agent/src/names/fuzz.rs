@@ -29,6 +29,8 @@ fn table() -> Table {
         zones: vec![wire::NameZone { domain: "a".to_owned(), ttl_s: 5, is_shared: false }],
         names: vec![name("b.a", &["A", "SRV"]), name("c.a", &["CNAME"])],
         gone: Vec::new(),
+        networks: Vec::new(),
+        gone_networks: Vec::new(),
         balancers: vec![wire::Name { endpoint: "169.254.176.0".to_owned(), ..name("lb", &["A"]) }],
     })
 }

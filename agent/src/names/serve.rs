@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -110,7 +111,7 @@ impl Resolver {
             question.clear();
             // An error is that of an answer which nobody waited for.
             let Ok((_, peer)) = sockets.datagrams.recv_buf_from(&mut question).await else { continue };
-            match self.look_up(&question, None) {
+            match self.look_up_for(peer, &question, None) {
                 Reply::Nothing => {}
                 Reply::Said(answer) => {
                     let _ = sockets.datagrams.send_to(&answer, peer).await;
@@ -151,10 +152,19 @@ impl Resolver {
     async fn converse(&self, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let question = timeout(SILENCE, read_one(&mut stream)).await??;
-            let reply = self.look_up(&question, Some(WHOLE));
+            let reply = self.look_up_for(stream.peer_addr()?, &question, Some(WHOLE));
             let Some(answer) = self.pursue(&question, reply, true).await else { return Ok(()) };
             timeout(SILENCE, write(&mut stream, &answer)).await??;
         }
+    }
+
+    /// The aliases of the client's networks come before all other names.
+    fn look_up_for(&self, client: SocketAddr, question: &[u8], limit: Option<usize>) -> Reply {
+        let aliased = match client {
+            SocketAddr::V4(client) => answer::for_client(question, &self.table.read(), *client.ip()),
+            SocketAddr::V6(_) => None,
+        };
+        aliased.map_or_else(|| self.look_up(question, limit), Reply::Said)
     }
 
     fn look_up(&self, question: &[u8], limit: Option<usize>) -> Reply {

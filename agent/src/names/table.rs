@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use berth_proto::agent::v1 as wire;
 
+use super::aliases::Aliases;
+
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Table {
@@ -16,6 +18,8 @@ pub(super) struct Table {
     above: BTreeSet<String>,
     /// A name for each Service Connect endpoint that has instances, by address and port.
     relayed: BTreeMap<(Ipv4Addr, u16), String>,
+    /// Names whose meaning depends on the client.
+    pub(super) aliases: Aliases,
 }
 
 /// A domain of which all names are known here, or some.
@@ -68,6 +72,7 @@ pub(super) fn merge(told: &mut wire::Names, news: wire::Names) {
         *told = news;
         return;
     }
+    berth_model::discovery::alias::merge(&mut told.networks, &news);
     told.zones = news.zones;
     let changed: BTreeSet<&str> = news
         .names
@@ -99,7 +104,13 @@ impl Table {
             names.iter().filter(|(_, entry)| !entry.instances.is_empty()).filter_map(|(name, entry)| {
                 Some(((entry.endpoint?, u16::try_from(entry.relay.as_ref()?.port).ok()?), name.clone()))
             });
-        Self { zones: told.zones.iter().map(zone).collect(), relayed: relayed.collect(), names, above }
+        Self {
+            zones: told.zones.iter().map(zone).collect(),
+            relayed: relayed.collect(),
+            names,
+            above,
+            aliases: Aliases::new(&told.networks),
+        }
     }
 
     /// The Service Connect endpoints that can be relayed.
@@ -218,7 +229,7 @@ mod tests {
     fn told(names: Vec<wire::Name>) -> wire::Names {
         let zones = vec![wire::NameZone { domain: "prod".to_owned(), ttl_s: 5, is_shared: false }];
         let balancers = vec![name("one.elb", &[]), name("two.elb", &[])];
-        wire::Names { is_whole: true, zones, names, gone: Vec::new(), balancers }
+        wire::Names { is_whole: true, zones, names, balancers, ..Default::default() }
     }
 
     #[test]
@@ -254,6 +265,7 @@ mod tests {
             names: vec![name("b.prod", &["2", "3"])],
             gone: vec!["c.prod".to_owned(), "one.elb".to_owned()],
             balancers: vec![name("two.elb", &["1"])],
+            ..Default::default()
         };
         merge(&mut all, news);
         let names: Vec<_> = all.names.iter().map(|name| (name.name.as_str(), name.instances.len())).collect();

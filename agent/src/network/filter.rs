@@ -13,6 +13,7 @@ use berth_model::network::Block;
 
 use super::fleet::{End, Fleet, Group, Rule};
 use super::link::{OVERLAY, TaskLink};
+use super::virtual_ip::VirtualIps;
 use crate::endpoint::ADDRESS as ENDPOINT;
 
 /// The table; nobody else writes to it.
@@ -27,6 +28,7 @@ pub(super) struct Filter {
     encrypted: bool,
     tasks: Vec<Entry>,
     groups: BTreeMap<String, Group>,
+    pub(super) virtual_ips: VirtualIps,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -96,6 +98,7 @@ impl Filter {
             encrypted: fleet.encrypted,
             tasks: tasks.iter().map(entry).collect(),
             groups: fleet.groups.clone(),
+            virtual_ips: VirtualIps::default(),
         }
     }
 
@@ -138,6 +141,7 @@ impl Filter {
         for direction in [EGRESS, INGRESS] {
             self.write_direction(text, &direction)?;
         }
+        self.virtual_ips.write(text)?;
         writeln!(text, "\tchain outside {{")?;
         writeln!(text, "\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")?;
         writeln!(text, "\t\tip saddr {range} ip daddr != {range} masquerade")?;

@@ -209,6 +209,9 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::Names(news)) => {
+                if let Some(network) = &self.parts.network {
+                    network.follow_aliases(&news);
+                }
                 if let Some(names) = &self.parts.names {
                     names.follow(news);
                 }

@@ -135,7 +135,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
 
 /// The groups that a task is in, and those that let in who comes through proxies.
 fn groups(state: &State, task: &Task, network: &Membership) -> Vec<String> {
-    let ports = connect::ports(state, task).into_iter().map(connect::security_group);
+    let ports = connect::proxy_groups(state, task);
     network.security_groups.iter().cloned().chain(ports).collect()
 }
 

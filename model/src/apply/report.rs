@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Context, UNCHANGED, gone, rollout};
+use super::{Context, UNCHANGED, gone, restart, rollout};
 use crate::command::{Outcome, Reply, TaskReport};
 use crate::container_instance::{ContainerInstance, InstanceStatus};
 use crate::id::InstanceId;
@@ -59,6 +59,7 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
     if task.unhealthy_at.is_some() && rollout::is_well_again(&task) {
         task.unhealthy_at = None;
     }
+    restart::note_exit(context, &known, &task);
     note_transition(context, &known, &task);
     rollout::note_phases(context, &known, &task);
     super::volume::note_use(context, &task);
@@ -144,7 +145,7 @@ fn note_transition(context: &mut Context<'_>, before: &Task, after: &Task) {
         let reason = after.stop_reason().map_or("", |stop| &stop.reason);
         let message = format!("task {} is STOPPED: {reason}", after.id);
         context.note(&after.cluster, service.as_ref(), "task", after.id.to_string(), message);
-        if before.desired == DesiredStatus::Running {
+        if before.desired == DesiredStatus::Running && !restart::has_completed(context.state, after) {
             rollout::note_crash(context, after);
         }
     }

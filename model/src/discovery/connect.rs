@@ -43,6 +43,8 @@ pub const TEST_HEADER: &str = "x-amzn-ecs-blue-green-test";
 
 /// Groups that nobody made are called so.
 const PORT_GROUP: &str = "sg-connect";
+/// The prefix of those for UDP ports.
+pub(crate) const UDP_PORT_GROUP: &str = "sg-connectudp";
 
 /// With more than this many of a hundred found to be ill, it is rather the finding that is wrong.
 const LEAST_HEALTHY_PERCENT: u32 = 50;
@@ -341,6 +343,23 @@ impl State {
 /// The group that lets proxies of other hosts in to a port, for tasks whose own groups let in only some: proxies ask whom these let in.
 pub fn security_group(port: u16) -> String {
     format!("{PORT_GROUP}{port}")
+}
+
+/// The groups that admit proxies to a task: for its Service Connect ports and, with network aliases, its published ports.
+pub fn proxy_groups(view: &State, task: &Task) -> BTreeSet<String> {
+    let mut groups: BTreeSet<String> = ports(view, task).into_iter().map(security_group).collect();
+    let service = task.service().and_then(|key| view.service(&key)).filter(|service| service.has_aliases());
+    for (balancer, arn) in service.iter().flat_map(|service| service.balancers_of(task)) {
+        let port = balancer.container_port();
+        let protocol = view.elb().group(arn, view.scope()).map_or("", |group| group.spec.protocol());
+        if protocol != "UDP" {
+            groups.insert(format!("{PORT_GROUP}{port}"));
+        }
+        if protocol.ends_with("UDP") {
+            groups.insert(format!("{UDP_PORT_GROUP}{port}"));
+        }
+    }
+    groups
 }
 
 /// Whether a group is such.

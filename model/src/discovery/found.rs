@@ -190,6 +190,7 @@ pub fn awaited_ports(view: &State, task: &Task) -> Vec<u32> {
     };
     let registered = registries.iter().filter_map(port).filter_map(|port| u32::try_from(port).ok());
     let all = registered.chain(connect::ports(view, task).into_iter().map(u32::from));
+    let all = all.chain(super::alias::awaited_port(view, task));
     all.collect::<BTreeSet<u32>>().into_iter().collect()
 }
 

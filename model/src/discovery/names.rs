@@ -6,7 +6,7 @@ use std::time::Duration;
 use berth_proto::agent::v1 as wire;
 
 use super::found::{self, ALIAS, Found, Source};
-use super::{Name, Namespace, connect};
+use super::{Name, Namespace, alias, connect};
 use crate::elb::LoadBalancer;
 use crate::state::State;
 
@@ -19,6 +19,7 @@ pub struct Names {
     zones: Vec<wire::NameZone>,
     names: BTreeMap<String, wire::Name>,
     balancers: BTreeMap<String, wire::Name>,
+    networks: BTreeMap<String, wire::AliasNetwork>,
 }
 
 // === impl Names ===
@@ -52,7 +53,21 @@ impl Names {
         };
         let mut names: BTreeMap<String, wire::Name> = tables.names().filter_map(name).collect();
         names.extend(connected(view, &found));
-        Self { zones: zones.map(zone).collect(), names, balancers: BTreeMap::new() }
+        for (name, instances) in alias::qualified_names(view) {
+            let record = wire::Name {
+                name: name.clone(),
+                ttls_s: remembered("A"),
+                instances,
+                ..wire::Name::default()
+            };
+            names.entry(name).or_insert(record);
+        }
+        Self {
+            zones: zones.map(zone).collect(),
+            names,
+            balancers: BTreeMap::new(),
+            networks: alias::networks(view),
+        }
     }
 
     /// With those of load balancers, which are in this domain.
@@ -84,6 +99,8 @@ impl Names {
             names: self.names.values().cloned().collect(),
             gone: Vec::new(),
             balancers: self.balancers.values().cloned().collect(),
+            networks: self.networks.values().cloned().collect(),
+            gone_networks: Vec::new(),
         }
     }
 
@@ -95,15 +112,24 @@ impl Names {
         let (names, mut gone) = changed(&self.names, &last.names);
         let (balancers, others) = changed(&self.balancers, &last.balancers);
         gone.extend(others);
-        Some(wire::Names { is_whole: false, zones: self.zones.clone(), names, gone, balancers })
+        let (networks, gone_networks) = changed(&self.networks, &last.networks);
+        Some(wire::Names {
+            is_whole: false,
+            zones: self.zones.clone(),
+            names,
+            gone,
+            balancers,
+            networks,
+            gone_networks,
+        })
     }
 }
 
 /// What is new or other than it was, and what is gone.
-fn changed(
-    now: &BTreeMap<String, wire::Name>,
-    last: &BTreeMap<String, wire::Name>,
-) -> (Vec<wire::Name>, Vec<String>) {
+fn changed<T: Clone + PartialEq>(
+    now: &BTreeMap<String, T>,
+    last: &BTreeMap<String, T>,
+) -> (Vec<T>, Vec<String>) {
     let news = now.iter().filter(|(name, told)| last.get(*name) != Some(*told));
     let gone = last.keys().filter(|name| !now.contains_key(*name));
     (news.map(|(_, told)| told.clone()).collect(), gone.cloned().collect())

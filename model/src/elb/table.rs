@@ -27,7 +27,7 @@ pub fn table(view: &State) -> wire::Table {
                 _ => &[false],
             };
             let made = transports.iter().map(|is_datagram| listener(balancer, one, &reach, *is_datagram));
-            made.collect::<Vec<_>>()
+            made.flat_map(|made| on_host_addresses(balancer, made)).collect::<Vec<_>>()
         })
     };
     let (named, mut named_groups) = connect::listeners(view);
@@ -61,6 +61,9 @@ pub fn table(view: &State) -> wire::Table {
         group.zones = zones.remove(&group.arn).unwrap_or_default();
         group.hosts = hosts.remove(&group.arn).unwrap_or_default();
     }
+    let aliased = view.services().filter(|service| service.has_aliases());
+    let published: BTreeSet<&str> =
+        aliased.flat_map(|service| &service.spec.load_balancers).map(|one| one.target_group_arn()).collect();
     let group = |group: &TargetGroup| {
         let arn = group.arn(view.scope());
         used.contains(arn.as_str()).then(|| {
@@ -69,7 +72,13 @@ pub fn table(view: &State) -> wire::Table {
             targets.extend(by_hand.map(|address| address.to_string()));
             targets.sort_unstable();
             targets.dedup();
-            target_group(group, arn, targets)
+            // A UDP port of a Compose service has no TCP port that a health check could use.
+            let is_unchecked = group.spec.protocol() == "UDP" && published.contains(arn.as_str());
+            let mut served = target_group(group, arn, targets);
+            if let Some(check) = served.health_check.as_mut().filter(|_| is_unchecked) {
+                check.interval_ms = 0;
+            }
+            served
         })
     };
     let target_groups = tables.groups().filter_map(group).chain(named_groups).collect();
@@ -179,8 +188,22 @@ fn listener(
         is_of_names: false,
         barred: Vec::new(),
         is_passage: false,
+        is_host_address: false,
         load_balancer: balancer.arn(reach.view.scope()),
     }
+}
+
+/// One listener for each host address that the load balancer is bound to, if it is bound to any.
+fn on_host_addresses(balancer: &LoadBalancer, listener: wire::Listener) -> Vec<wire::Listener> {
+    if balancer.address.is_some() || balancer.spec.host_addresses.is_empty() {
+        return vec![listener];
+    }
+    let bound = |address: &String| wire::Listener {
+        address: address.clone(),
+        is_host_address: true,
+        ..listener.clone()
+    };
+    balancer.spec.host_addresses.iter().map(bound).collect()
 }
 
 fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {

@@ -33,9 +33,9 @@ pub struct Seen(BTreeMap<Place, TargetHealth>);
 /// Plans for a region. `proxies` are those that were heard of lately; where there is none, nobody sends requests that could fail.
 pub fn plan(view: &State, proxies: &[Seen], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let services = view
-        .services()
-        .filter(|service| service.is_balanced() || service.is_registered() || service.is_connected());
+    let services = view.services().filter(|service| {
+        service.is_balanced() || service.is_registered() || service.is_connected() || service.has_aliases()
+    });
     let used: BTreeSet<&str> = view.elb().balancers().flat_map(LoadBalancer::groups).collect();
     let mut notes = Vec::new();
     for service in services {
@@ -75,6 +75,7 @@ fn judge(
     if places.is_empty() {
         return is_found(service, task).then_some(Standing::Healthy);
     }
+    let places = if service.has_aliases() { decisive(view, places, proxies) } else { places };
     // Where a load balancer was deleted, nobody asks it, or ever will.
     let asked = || places.iter().filter(|(group, _)| used.contains(group.as_str()));
     let has = |proxy: &Seen, place: &Place, health| proxy.0.get(place) == Some(&health);
@@ -85,8 +86,22 @@ fn judge(
     proxies.iter().all(is_ill).then_some(Standing::Unhealthy)
 }
 
+/// The ports that decide the health of a Compose task. Files often publish ports on which nothing listens, so one healthy port excuses the
+/// other TCP ports. UDP ports have no check.
+fn decisive(view: &State, mut places: Vec<Place>, proxies: &[Seen]) -> Vec<Place> {
+    let protocol =
+        |place: &Place| view.elb().group(&place.0, view.scope()).map_or("", |group| group.spec.protocol());
+    let is_healthy =
+        |place: &Place| proxies.iter().all(|proxy| proxy.0.get(place) == Some(&TargetHealth::Healthy));
+    places.retain(|place| protocol(place) != "UDP");
+    if places.iter().any(is_healthy) {
+        places.retain(|place| !protocol(place).starts_with("TCP"));
+    }
+    places
+}
+
 fn is_found(service: &Service, task: &Task) -> bool {
-    !service.registries_of(task).is_empty() || !service.connected_of(task).is_empty()
+    !service.registries_of(task).is_empty() || !service.connected_of(task).is_empty() || service.has_aliases()
 }
 
 /// How long a task that is to stop may go on with its requests: the longest that any of its target groups allows.

@@ -34,6 +34,8 @@ mod token;
 const NAME_LENGTH: usize = 32;
 /// Source: ELB API, `PageSize`.
 const MOST_PER_PAGE: i32 = 400;
+/// Each host address costs every proxy one socket per listener.
+const HOST_ADDRESSES: usize = 16;
 
 /// CreateLoadBalancer: its name. The same call again changes nothing.
 pub fn create_balancer(
@@ -59,6 +61,7 @@ pub fn create_balancer(
         ip_address_type: Some("ipv4".to_owned()),
         availability_zones: zones(&request.subnets, &request.subnet_mappings, view),
         security_groups: security_groups(&request.security_groups, view)?,
+        host_addresses: host_addresses(&request.host_addresses)?,
         ..pb::LoadBalancer::default()
     };
     let tables = view.elb();
@@ -79,7 +82,11 @@ pub fn create_balancer(
         spec: Wire::new(spec),
         generation: 1,
         settings: Settings::tagged(tag::parse(&request.tags)?),
-        address: address(scheme, &admission.pool, view)?,
+        address: if request.host_addresses.is_empty() {
+            address(scheme, &admission.pool, view)?
+        } else {
+            None
+        },
         ..LoadBalancer::default()
     };
     Ok((balancer.name.clone(), Some(put(balancer))))
@@ -97,6 +104,16 @@ fn address(scheme: &str, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, 
                     --traffic-addresses";
         ApiError::new(Exception::InvalidConfigurationRequest, text)
     })
+}
+
+fn host_addresses(given: &[String]) -> Result<Vec<String>, ApiError> {
+    let is_valid = |text: &String| {
+        text.parse::<Ipv4Addr>().is_ok_and(|one| !one.is_unspecified() && !one.is_link_local())
+    };
+    if given.len() <= HOST_ADDRESSES && given.iter().all(is_valid) {
+        return Ok(given.to_vec());
+    }
+    Err(ApiError::invalid(format!("HostAddresses must be at most {HOST_ADDRESSES} IPv4 addresses of hosts")))
 }
 
 /// Each zone that a subnet is in. An id that was made elsewhere says none.

@@ -236,6 +236,9 @@ impl Subject {
             Some(permit) => Some(permit),
             None => self.operator.launches.clone().acquire_owned().await.ok(),
         };
+        if let Some(network) = self.operator.network() {
+            network.await_membership(&self.id).await;
+        }
         // Its host may have restarted since it was made.
         if let Err(reason) = self.limit(&desired).await {
             return self.fails(Action::Start, reason);

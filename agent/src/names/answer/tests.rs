@@ -39,6 +39,8 @@ fn table() -> Table {
             name("api.shop.example", &["A"], vec![instance("t5", 5, false)]),
         ],
         gone: Vec::new(),
+        networks: Vec::new(),
+        gone_networks: Vec::new(),
         balancers: vec![
             wire::Name {
                 endpoint: "169.254.176.0".to_owned(),

@@ -65,7 +65,7 @@ impl Part {
         if groups.is_empty() {
             return None;
         }
-        let ports = connect::ports(region, task).into_iter().map(connect::security_group);
+        let ports = connect::proxy_groups(region, task);
         let groups = groups.into_iter().chain(ports).collect();
         Some(Self { instance: task.instance, groups, address: task.observed.address })
     }
@@ -231,7 +231,7 @@ impl Groups {
 fn port_group(id: &str) -> SecurityGroup {
     let port = id.trim_start_matches(|sign: char| !sign.is_ascii_digit()).parse().ok();
     let rule = Rule {
-        protocol: Protocol::Tcp,
+        protocol: if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp },
         ports: port.map(|port| (port, port)),
         peer: Peer::Group(PROXIES.to_owned()),
         description: String::new(),

@@ -22,6 +22,7 @@ mod grace;
 mod impaired;
 mod lifecycle;
 mod lost;
+mod restart;
 mod rolling;
 mod rollout;
 mod routing;

@@ -184,7 +184,11 @@ fn port(given: Option<i32>) -> Result<u16, ApiError> {
 fn free(port: u16, balancer: &LoadBalancer, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, ApiError> {
     let mut others = view.elb().balancers().filter(|other| other.name != balancer.name);
     let has_it = |other: &&LoadBalancer| {
-        other.address == balancer.address && other.listeners.iter().any(|listener| listener.port == port)
+        let (ours, theirs) = (&balancer.spec.host_addresses, &other.spec.host_addresses);
+        let overlaps = ours.is_empty() || theirs.is_empty() || ours.iter().any(|one| theirs.contains(one));
+        overlaps
+            && other.address == balancer.address
+            && other.listeners.iter().any(|listener| listener.port == port)
     };
     let Some(other) = others.find(has_it) else { return Ok(balancer.address) };
     let own = pool.choose(Audience::Machine, view.elb()).filter(|_| balancer.listeners.is_empty());

@@ -5,7 +5,7 @@ use berth_proto::ecs::v1 as pb;
 use crate::apply::discovery::next_of;
 use crate::command::Command;
 use crate::discovery::connect::{RANGE, discovery_name, free_address, port};
-use crate::discovery::{Change, Name, Namespace, Tables};
+use crate::discovery::{Change, Name, Namespace, Tables, alias};
 use crate::error::{ApiError, Exception};
 use crate::id::{ClusterName, ServiceKey};
 use crate::state::State;
@@ -16,6 +16,10 @@ use crate::validate::{Admission, unsupported};
 /// Source: ECS API, `ServiceConnectService`.
 const NAME_LENGTH: usize = 64;
 const ALIASES: usize = 1;
+/// Network aliases of one service, over all its networks. Every agent receives them.
+const NETWORK_ALIASES: usize = 250;
+/// Source: RFC 1035, section 2.3.4.
+const DOMAIN_LENGTH: usize = 255;
 
 /// What was asked for, as it is kept, and the names that it needs.
 #[derive(Default)]
@@ -53,6 +57,13 @@ pub(super) fn check(
             tables = tables.with(name.clone());
             names.push(command(Change::PutName(Box::new(name)), None));
         }
+    }
+    if !given.network_aliases.is_empty() {
+        check_aliases(&given.network_aliases, definition)?;
+        let holder =
+            pb::ServiceConnectService { discovery_name: Some(alias::holder(key)), ..Default::default() };
+        let made = name(&holder, key, (namespace, &tables), admission)?;
+        names.extend(made.map(|name| command(Change::PutName(Box::new(name)), None)));
     }
     let configuration =
         pb::ServiceConnectConfiguration { namespace: Some(namespace.arn(view.scope())), ..given.clone() };
@@ -98,6 +109,25 @@ pub(in crate::validate) fn tcp_port<'a>(
         return Err(ApiError::invalid(format!("The port mapping {name} is not one TCP port.")));
     }
     Ok((container, mapping))
+}
+
+fn check_aliases(given: &[pb::NetworkAliases], definition: &TaskDefinition) -> Result<(), ApiError> {
+    if definition.definition.network_mode() != pb::NetworkMode::Awsvpc {
+        return Err(ApiError::invalid("networkAliases need the network mode awsvpc."));
+    }
+    if given.iter().map(|one| one.names.len().max(1)).sum::<usize>() > NETWORK_ALIASES {
+        return Err(ApiError::invalid(format!("networkAliases can have at most {NETWORK_ALIASES} names.")));
+    }
+    if given.iter().any(|one| !(1..=DOMAIN_LENGTH).contains(&one.security_group().len())) {
+        return Err(ApiError::invalid(
+            "Each item of networkAliases needs the id or name of a securityGroup.",
+        ));
+    }
+    match given.iter().flat_map(|one| &one.names).find(|name| name.len() > DOMAIN_LENGTH || !is_domain(name))
+    {
+        Some(name) => Err(ApiError::invalid(format!("The network alias {name:?} is not a valid DNS name."))),
+        None => Ok(()),
+    }
 }
 
 fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> Result<(), ApiError> {

@@ -61,7 +61,12 @@ pub fn create(
     let mut draft = Draft::new(view, admission);
     let through_gateways = connected(request, (&key, definition), &mut draft, admission)?;
     let (request, view) = (through_gateways.as_ref().unwrap_or(request), &draft.view().clone());
-    load_balancer::check_service(&request.load_balancers, definition, view)?;
+    load_balancer::check_service(
+        &request.load_balancers,
+        request.service_connect_configuration.as_ref(),
+        definition,
+        view,
+    )?;
     registry::check_service(&request.service_registries, definition, view)?;
     let connected = request.service_connect_configuration.as_ref();
     let connected = connect::check(connected, (&key, definition), view, admission)?;
@@ -102,6 +107,25 @@ pub(super) fn desired_count(count: i32) -> Result<u32, ApiError> {
         return Err(ApiError::invalid("Desired count exceeds limit."));
     }
     Ok(count)
+}
+
+/// The restart policy as it is stored: none when every task is replaced.
+pub(super) fn restart_policy(
+    given: Option<pb::ServiceRestartPolicy>,
+    is_supported: bool,
+) -> Result<Option<pb::ServiceRestartPolicy>, ApiError> {
+    let Some(policy) = given else { return Ok(None) };
+    if policy.max_attempts.is_some_and(|attempts| attempts < 0 || !policy.only_on_failure()) {
+        return Err(ApiError::invalid(
+            "restartPolicy.maxAttempts needs onlyOnFailure and must not be negative.",
+        ));
+    }
+    if policy.only_on_failure() && !is_supported {
+        return Err(ApiError::invalid(
+            "restartPolicy is not supported for daemon services or with task sets.",
+        ));
+    }
+    Ok(policy.only_on_failure().then_some(policy))
 }
 
 fn service_name(text: &str) -> Result<ServiceName, ApiError> {
@@ -222,6 +246,7 @@ fn build(
         load_balancers: request.load_balancers.clone(),
         service_registries: request.service_registries.clone(),
         service_connect_configuration: connected,
+        restart_policy: restart_policy(request.restart_policy, !is_daemon && controller == Controller::Ecs)?,
         health_check_grace_period_seconds: Some(request.health_check_grace_period_seconds()),
         scheduling_strategy: Some(scheduling(is_daemon).into()),
         deployment_controller: Some(pb::DeploymentController {

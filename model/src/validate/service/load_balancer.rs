@@ -2,6 +2,7 @@
 
 use berth_proto::ecs::v1 as pb;
 
+use crate::discovery::alias;
 use crate::error::ApiError;
 use crate::state::State;
 use crate::task_definition::TaskDefinition;
@@ -10,6 +11,8 @@ use crate::validate::unsupported;
 
 /// Source: ECS API, `CreateService.loadBalancers`.
 const MOST: usize = 5;
+/// A Compose service has one target group for each published port.
+const MOST_WITH_ALIASES: usize = 250;
 
 /// Refuses what could not be obeyed.
 pub(in crate::validate) fn check(
@@ -26,10 +29,14 @@ pub(in crate::validate) fn check(
 /// A service without a task definition of its own has task sets, and those have the load balancers.
 pub(super) fn check_service(
     given: &[pb::LoadBalancer],
+    connect: Option<&pb::ServiceConnectConfiguration>,
     definition: Option<&TaskDefinition>,
     view: &State,
 ) -> Result<(), ApiError> {
     match definition {
+        Some(definition) if !alias::of(connect).is_empty() && given.len() <= MOST_WITH_ALIASES => {
+            given.iter().try_for_each(|one| check_one(one, definition, view))
+        }
         Some(definition) => check(given, definition, view),
         None if given.is_empty() => Ok(()),
         None => Err(ApiError::invalid(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::ecs::v1 as pb;
 
-use super::create::desired_count;
+use super::create::{desired_count, restart_policy};
 use super::unsupported::Extras;
 use super::{connect, daemon, deployment, load_balancer, rebalancing, registry, strategy};
 use crate::cluster::Cluster;
@@ -93,7 +93,12 @@ pub(in crate::validate) fn deploy(
     if let Some(definition) = definition.filter(|_| starts) {
         let cluster = name::active_cluster(Some(service.key.cluster.as_str()), view)?;
         check_launch(&mut spec, definition, cluster)?;
-        load_balancer::check(&spec.load_balancers, definition, view)?;
+        load_balancer::check_service(
+            &spec.load_balancers,
+            spec.service_connect_configuration.as_ref(),
+            Some(definition),
+            view,
+        )?;
         registry::check(&spec.service_registries, definition, view)?;
     }
     if starts || parsed.is_some() {
@@ -204,7 +209,9 @@ fn spec(
         spec.placement_strategy.clone_from(&list.items);
     }
     if request.network_configuration.is_some() {
-        spec.network_configuration = launch::echo(request.network_configuration.as_ref());
+        // An empty configuration clears it, for a change to another network mode.
+        let given = request.network_configuration.as_ref().filter(|it| it.awsvpc_configuration.is_some());
+        spec.network_configuration = launch::echo(given);
     }
     if let Some(list) = &request.load_balancers {
         spec.load_balancers.clone_from(&list.items);
@@ -229,6 +236,10 @@ fn spec(
     }
     if let Some(setting) = rebalancing::asked_for(request.availability_zone_rebalancing)? {
         spec.availability_zone_rebalancing = Some(setting.into());
+    }
+    if request.restart_policy.is_some() {
+        let is_supported = !service.is_daemon() && service.controller == Controller::Ecs;
+        spec.restart_policy = restart_policy(request.restart_policy, is_supported)?;
     }
     if request.enable_ecs_managed_tags.is_some() {
         spec.enable_ecs_managed_tags = request.enable_ecs_managed_tags;

@@ -84,6 +84,9 @@ pub(super) fn deployments(
             rollout_state: Some(rollout(deployment.rollout).into()),
             rollout_state_reason: text(&deployment.rollout_reason),
             failed_attempts: (deployment.crashes > 0).then(|| count(deployment.crashes)),
+            completed_count: deployment.trouble.completed_count.map(count),
+            failed_count: deployment.trouble.failed_count.map(count),
+            abandoned_count: deployment.trouble.abandoned_count.map(count),
             next_attempt_at: time(deployment.trouble.next_attempt_at),
             last_failure_reason: deployment
                 .trouble

@@ -1,0 +1,46 @@
+//! Tracks the security groups in which services have network aliases.
+
+use std::time::Duration;
+
+use berth_model::discovery::alias;
+use berth_proto::agent::v1 as wire;
+
+use super::virtual_ip::VirtualIps;
+use super::{Member, Network, State};
+
+/// How long a container's start waits for the controllers to announce its address. It starts anyway after that.
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
+
+// === impl Network ===
+
+impl Network {
+    /// Applies an update from a controller.
+    pub(crate) fn follow_aliases(&self, update: &wire::Names) {
+        let state = self.state.lock();
+        let before = self.virtual_ips(&state);
+        self.aliases.send_modify(|known| alias::merge(known, update));
+        if self.virtual_ips(&state) != before {
+            self.wanted.notify_one();
+        }
+    }
+
+    /// Waits until a task's networks list it, so that its first DNS query and its first connection succeed.
+    pub(crate) async fn await_membership(&self, task_id: &str) {
+        let Some(member) = self.state.lock().members.get(task_id).cloned() else { return };
+        let (address, mut networks) = (member.address.to_string(), self.aliases.subscribe());
+        let listed = networks
+            .wait_for(|all| all.iter().all(|one| !is_in(&member, one) || one.members.contains_key(&address)));
+        let _ = tokio::time::timeout(MEMBERSHIP_TIMEOUT, listed).await;
+    }
+
+    /// The virtual IP addresses that tasks of this host may use.
+    pub(super) fn virtual_ips(&self, state: &State) -> VirtualIps {
+        let networks = self.aliases.borrow();
+        let used = networks.iter().filter(|one| state.members.values().any(|member| is_in(member, one)));
+        VirtualIps::new(used.flat_map(|network| &network.services))
+    }
+}
+
+fn is_in(member: &Member, network: &wire::AliasNetwork) -> bool {
+    member.groups.contains(&network.group_id) || member.groups.contains(&network.group_name)
+}
