@@ -138,6 +138,9 @@ pub const PROVIDER_KEYS_FRESH: Duration = Duration::from_secs(3_600);
 /// How long an identity provider is not asked again for a key that it did not have.
 pub const PROVIDER_RETRY: Duration = Duration::from_secs(30);
 
+/// The shortest time between two fetches of a load balancer's JWKS, however many tokens it fails to verify.
+pub const JWKS_REFETCH: Duration = Duration::from_secs(10);
+
 /// How long an identity provider may take to tell its keys.
 pub const PROVIDER_PATIENCE: Duration = Duration::from_secs(10);
 

@@ -193,6 +193,7 @@ impl Proxies {
             if sent.as_ref() != Some(&now) {
                 let table = pb::Table { addresses: now.1.clone(), zone: now.2.clone(), ..(*now.0).clone() };
                 let mut table = understood(table, level, has_keys);
+                table.addresses_revision = view.revision();
                 if let Some(listener) = table.listeners.iter().find(|listener| listener.is_passage) {
                     passage = passage.or_else(|| self.passage(listener.port));
                     table.passage.clone_from(&passage);
@@ -234,6 +235,7 @@ impl Proxies {
 
     /// Keeps what a proxy says under the one name that its session began with.
     fn note(&self, region: Option<&Region>, id: &str, report: pb::Report) {
+        self.key_sets.mark_stale(&report.stale_key_sets);
         let (mut live, heard) = (self.live.lock(), Instant::now());
         if report.is_beat {
             live.entry(id.to_owned()).and_modify(|known| known.heard = heard);

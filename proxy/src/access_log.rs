@@ -123,7 +123,7 @@ impl Courier {
             {
                 self.traffic.access_logs().lost.fetch_sub(lost, Ordering::Relaxed);
                 let error = sent.as_ref().err().map(|status| status.message().to_owned());
-                warn!(error, lost, "lines of access logs wait for a controller, or are lost");
+                warn!(error, lost, "cannot deliver access logs; buffering or dropping lines");
                 told = Some(Instant::now());
             }
             if sent.is_err() {
@@ -152,15 +152,11 @@ impl Courier {
                 lines: lines.clone(),
             };
             let kept = timeout(PATIENCE, client.keep_access_log(request)).await;
-            match kept.unwrap_or_else(|_| Err(Status::deadline_exceeded("the controller does not answer"))) {
+            match kept.unwrap_or_else(|_| Err(Status::deadline_exceeded("the controller did not respond"))) {
                 Ok(_) => {}
                 // There is no log any more.
                 Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
-                    info!(
-                        lines = lines.len(),
-                        error = status.message(),
-                        "lines of an access log are dropped"
-                    );
+                    info!(lines = lines.len(), error = status.message(), "dropping access log lines");
                 }
                 Err(status) => {
                     self.traffic.access_logs().put_back(load_balancer, lines);

@@ -1,8 +1,8 @@
 //! Addresses that this host has for load balancers, on the link of the network that they are of.
 //!
 //! Controllers say which, and only one host has each. Two things keep it so when they cannot be asked. The kernel takes an address back that was
-//! not confirmed for [`LIFETIME`], so a host whose proxy is lost stops answering for it. And a proxy that hears no controller gives an address up
-//! once another host says that it has it; one that does hear them tells its neighbours again.
+//! not confirmed for [`LIFETIME`], so a host whose proxy is lost stops answering for it. And when two hosts claim an address,
+//! [`Conflicts`] decides which keeps it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::arp::{Hardware, Neighbours};
+use crate::arp::{Claim, Neighbours};
+use crate::conflict::{Assignment, Conflicts, Reaction};
 use crate::limits;
 use crate::traffic::Traffic;
 
@@ -56,11 +57,16 @@ struct Host {
     traffic: Traffic,
     kernel: Handle,
     neighbours: Neighbours,
-    /// How often each was confirmed.
-    held: BTreeMap<Ipv4Addr, u32>,
-    /// Those that another host has, until a controller says otherwise.
-    given_up: BTreeSet<Ipv4Addr>,
+    held: BTreeMap<Ipv4Addr, Held>,
+    conflicts: Conflicts,
+    wanted: watch::Receiver<Assignment>,
     told: Option<Instant>,
+}
+
+/// An address on a link of this host.
+struct Held {
+    link: u32,
+    confirmations: u32,
 }
 
 /// Whether this process may give addresses to links.
@@ -75,7 +81,7 @@ pub(crate) fn is_allowed() -> bool {
 pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Result<()> {
     let mut wanted = traffic.addresses();
     // Most proxies never get any.
-    let first = token.run_until_cancelled(wanted.wait_for(|all| !all.is_empty())).await;
+    let first = token.run_until_cancelled(wanted.wait_for(|all| !all.addresses.is_empty())).await;
     if first.is_none_or(|first| first.is_err()) {
         return Ok(());
     }
@@ -87,18 +93,19 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
         kernel,
         neighbours: Neighbours::open()?,
         held: BTreeMap::new(),
-        given_up: BTreeSet::new(),
+        conflicts: Conflicts::default(),
+        wanted,
         told: None,
     };
     tokio::select! {
         // Cancel-safe: it stays cancelled.
         () = token.cancelled() => {}
         // Not cancel-safe, and need not be: what it did is done again below.
-        () = host.follow(&mut wanted) => {}
+        () = host.follow() => {}
         // Without it nothing can be asked of the kernel.
-        () = &mut connection => return Err(io::Error::other("the connection to the kernel ended")),
+        () = &mut connection => return Err(io::Error::other("the netlink connection closed")),
     }
-    let all = if is_back_soon { wanted.borrow().clone() } else { BTreeSet::new() };
+    let all = if is_back_soon { host.wanted.borrow().addresses.clone() } else { BTreeSet::new() };
     tokio::select! {
         // Not cancel-safe, and need not be: the process ends.
         () = host.have(&all, RESTART) => Ok(()),
@@ -111,13 +118,11 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
 
 impl Host {
     /// Has what is wanted, for ever.
-    async fn follow(&mut self, wanted: &mut watch::Receiver<BTreeSet<Ipv4Addr>>) {
+    async fn follow(&mut self) {
         let began = Instant::now();
         loop {
-            let all = wanted.borrow_and_update().clone();
-            if self.traffic.is_told() {
-                self.given_up.clear();
-            }
+            let all = self.wanted.borrow_and_update().addresses.clone();
+            self.conflicts.expire(self.revision());
             if self.traffic.is_told() || began.elapsed() >= HESITATION {
                 self.have(&all, LIFETIME).await;
             }
@@ -125,12 +130,14 @@ impl Host {
             loop {
                 tokio::select! {
                     // Cancel-safe: a change that was not seen is seen the next time.
-                    _ = wanted.changed() => break,
+                    _ = self.wanted.changed() => break,
                     // Cancel-safe: all are confirmed anew.
                     () = sleep_until(next) => break,
                     // Cancel-safe: see there.
-                    claim = self.neighbours.hear() => if let Ok((who, address)) = claim {
-                        self.dispute(who, address);
+                    claim = self.neighbours.hear() => if let Ok((claim, link)) = claim
+                        && self.dispute(&claim, link) == Reaction::Yield
+                    {
+                        break;
                     },
                 }
             }
@@ -141,29 +148,32 @@ impl Host {
     async fn have(&mut self, wanted: &BTreeSet<Ipv4Addr>, lifetime: Duration) {
         let links = match links() {
             Ok(links) => links,
-            Err(error) => return self.tell(&format!("the links of this host cannot be read: {error}")),
+            Err(error) => return self.tell(&format!("cannot list network interfaces: {error}")),
         };
-        let wanted: BTreeSet<Ipv4Addr> = wanted.difference(&self.given_up).copied().collect();
-        let held: Vec<Ipv4Addr> = self.held.keys().copied().collect();
-        for address in held.into_iter().filter(|address| !wanted.contains(address)) {
-            self.held.remove(&address);
-            info!(%address, "this host has an address of a load balancer no longer");
-            if let Err(error) = self.remove(&links, address).await {
-                self.tell(&format!("{address} cannot be taken from this host: {error}"));
+        let wanted: BTreeSet<Ipv4Addr> =
+            wanted.iter().copied().filter(|address| !self.conflicts.is_lost(*address)).collect();
+        let released: Vec<_> = self.held.extract_if(.., |address, _| !wanted.contains(address)).collect();
+        for (address, held) in released {
+            let removed = self.remove(held.link, address).await;
+            info!(%address, "no longer holding a virtual IP");
+            if let Err(error) = removed {
+                self.tell(&format!("cannot remove {address}: {error}"));
             }
         }
         for address in wanted {
             let Some(link) = links.iter().find(|link| link.reaches(address)) else {
-                self.tell(&format!("no link of this host is in the network of {address}"));
+                self.tell(&format!("no network interface is in the subnet of {address}"));
                 continue;
             };
             if let Err(error) = self.add(link, address, lifetime).await {
-                self.tell(&format!("{address} cannot be given to {}: {error}", link.name));
+                self.tell(&format!("cannot add {address} to {}: {error}", link.name));
                 continue;
             }
-            let times = self.held.entry(address).or_insert(0);
+            let held = self.held.entry(address).or_insert(Held { link: 0, confirmations: 0 });
+            held.link = link.index();
+            let times = &mut held.confirmations;
             if *times == 0 {
-                info!(%address, link = link.name, "this host has an address of a load balancer");
+                info!(%address, link = link.name, "acquired a virtual IP");
             }
             *times += 1;
             if *times <= TOLD_AT_FIRST || times.is_multiple_of(TOLD_EVERY) {
@@ -172,29 +182,37 @@ impl Host {
         }
     }
 
-    /// Another host says that it has an address. Who hears controllers is right.
-    fn dispute(&mut self, who: Hardware, address: Ipv4Addr) {
-        if !self.held.contains_key(&address) {
-            return;
+    /// The revision of the assignment; `None` without a controller session.
+    fn revision(&self) -> Option<u64> {
+        self.traffic.is_told().then(|| self.wanted.borrow().revision)
+    }
+
+    /// Reacts to a claim that arrived on the link with this index.
+    fn dispute(&mut self, claim: &Claim, index: usize) -> Reaction {
+        let address = claim.address;
+        if !self.held.contains_key(&address) && !self.conflicts.is_lost(address) {
+            return Reaction::Ignore;
         }
         let links = links().unwrap_or_default();
-        if links.iter().any(|link| link.hardware.addr() == Some(who)) {
-            return;
+        let is_own = links.iter().any(|link| link.hardware.addr() == Some(claim.sender));
+        // Only the address's own network counts: a container on a local bridge must not take it away.
+        let link = links.iter().find(|link| link.hardware.ifindex() == index && link.reaches(address));
+        let Some(link) = link.filter(|_| !is_own) else { return Reaction::Ignore };
+        let reaction = self.conflicts.react(address, self.revision(), claim.revision);
+        match reaction {
+            Reaction::Yield => warn!(%address, "another host has taken over a virtual IP; releasing it"),
+            Reaction::Defend => {
+                self.tell(&format!("another host also claims {address}"));
+                self.announce(link, address);
+            }
+            Reaction::Ignore => {}
         }
-        if !self.traffic.is_told() {
-            warn!(%address, "another host has this address now, and no controller can be asked: giving it up");
-            self.given_up.insert(address);
-            return;
-        }
-        self.tell(&format!("another host says that it has {address}, which is that of a load balancer"));
-        if let Some(link) = links.iter().find(|link| link.reaches(address)) {
-            self.announce(link, address);
-        }
+        reaction
     }
 
     fn announce(&self, link: &Link, address: Ipv4Addr) {
-        if let Err(error) = self.neighbours.tell(&link.hardware, address) {
-            tracing::debug!(%address, %error, "neighbours do not hear where an address is");
+        if let Err(error) = self.neighbours.tell(&link.hardware, address, self.revision().unwrap_or(0)) {
+            tracing::debug!(%address, %error, "cannot send an ARP announcement");
         }
     }
 
@@ -208,18 +226,23 @@ impl Host {
         request.execute().await
     }
 
-    async fn remove(&self, links: &[Link], address: Ipv4Addr) -> Result<(), rtnetlink::Error> {
-        for link in links.iter().filter(|link| link.networks.iter().any(|(own, _)| *own == address)) {
-            let message = AddressMessageBuilder::<Ipv4Addr>::new().index(link.index()).address(address, 32);
-            self.kernel.address().del(message.build()).execute().await?;
+    async fn remove(&self, link: u32, address: Ipv4Addr) -> Result<(), rtnetlink::Error> {
+        let message = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32);
+        match self.kernel.address().del(message.build()).execute().await {
+            // It has already expired.
+            Err(rtnetlink::Error::NetlinkError(error))
+                if error.to_io().kind() == io::ErrorKind::AddrNotAvailable =>
+            {
+                Ok(())
+            }
+            result => result,
         }
-        Ok(())
     }
 
     /// Tells what is wrong, once a minute.
     fn tell(&mut self, text: &str) {
         if self.told.is_none_or(|at| at.elapsed() >= limits::BIND_TOLD) {
-            warn!(reason = text, "the address of a load balancer is not where it should be");
+            warn!(reason = text, "a virtual IP may be unreachable");
             self.told = Some(Instant::now());
         }
     }

@@ -164,7 +164,7 @@ impl Body for Relayed {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
             ready!(self.poll_silence(context));
-            return Poll::Ready(Some(Err("the target has been silent for too long".into())));
+            return Poll::Ready(Some(Err("the target's response timed out".into())));
         };
         self.pace.note();
         if let (Some(record), Some(Ok(frame))) = (&mut self.record, &frame) {
@@ -209,6 +209,22 @@ impl Fault {
             Self::Trace => StatusCode::METHOD_NOT_ALLOWED,
             Self::Rewrite | Self::NoKeys => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Unproven => StatusCode::UNAUTHORIZED,
+        }
+    }
+
+    /// Its label in metrics.
+    pub(crate) fn reason(self) -> &'static str {
+        match self {
+            Self::TooFar => "too_many_hops",
+            Self::BadGateway => "bad_gateway",
+            Self::NoTarget => "no_target",
+            Self::Timeout => "timeout",
+            Self::Trace => "method_not_allowed",
+            Self::Rewrite => "invalid_rewrite",
+            Self::AmbiguousPath => "ambiguous_path",
+            Self::WrongProtocol => "wrong_protocol",
+            Self::Unproven => "invalid_token",
+            Self::NoKeys => "jwks_unavailable",
         }
     }
 

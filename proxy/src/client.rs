@@ -22,7 +22,6 @@ use nix::sys::socket::sockopt::TcpUserTimeout;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
-use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
 use crate::answer::Answer;
@@ -34,6 +33,7 @@ use crate::quiet::Known;
 use crate::record::Visit;
 use crate::socket::End;
 use crate::stream::Streams;
+use crate::tally::ListenerCounters;
 use crate::tls::Secure;
 use crate::traffic::{Seat, Traffic};
 use crate::{forward, limits, relay, tls};
@@ -71,6 +71,7 @@ pub(crate) async fn serve(
 ) -> Result<(), io::Error> {
     let stream = TcpStream::from_std(stream)?;
     let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(()) };
+    listener.counters.accepted.inc();
     // Boxed, as are all below: a connection that waits for a request holds no room for what it may become.
     if listener.is_passage {
         Box::pin(traffic.passage().serve(&traffic, stream, peer)).await;
@@ -102,10 +103,10 @@ pub(crate) async fn serve(
         (None, false) if listener.is_service_connect => Box::pin(client.either_version(stream)).await,
         (None, false) => Box::pin(client.http1(stream)).await,
         (None, true) => {
-            debug!(%peer, %at, "no certificate can be used");
+            debug!(%peer, %at, "the listener has no usable certificate");
             return Ok(());
         }
-        (Some(secure), _) => Box::pin(client.over_tls(secure, stream)).await,
+        (Some(secure), _) => Box::pin(client.over_tls(secure, stream, &listener.counters)).await,
     };
     if let Err(error) = ended {
         debug!(%peer, %error, "a client's connection ended");
@@ -131,19 +132,23 @@ impl Client {
         Ok(response)
     }
 
-    async fn over_tls(mut self, secure: &Secure, stream: TcpStream) -> Result<(), hyper::Error> {
-        let acceptor = TlsAcceptor::from(Arc::clone(&secure.config));
-        let stream = match timeout(limits::HANDSHAKE, Box::pin(acceptor.accept(stream))).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => {
-                debug!(peer = %self.origin.peer, %error, "a client does not agree on TLS");
+    async fn over_tls(
+        mut self,
+        secure: &Secure,
+        stream: TcpStream,
+        counters: &ListenerCounters,
+    ) -> Result<(), hyper::Error> {
+        let (stream, certificate) = match secure.accept(stream).await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                counters.tls_errors.inc();
+                debug!(peer = %self.origin.peer, %error, "TLS handshake with a client failed");
                 return Ok(());
             }
-            Err(_elapsed) => return Ok(()),
         };
         let agreed = stream.get_ref().1;
         if self.visit.is_some() {
-            self.visit = Some(Arc::new(Visit::new(&self.traffic, Some((agreed, secure)))));
+            self.visit = Some(Arc::new(Visit::new(&self.traffic, Some((agreed, certificate)))));
         }
         if agreed.alpn_protocol() == Some(tls::HTTP2) {
             Box::pin(self.http2(stream)).await

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-/// Brings requests to the services of a Berth cluster.
+/// The load balancer and Service Connect proxy of a Berth cluster.
 #[derive(Debug, Parser)]
 #[command(name = "berth-proxy", version)]
 pub struct Config {
-    /// `proxy.json`, as `berth init` wrote it.
+    /// Path to the `proxy.json` created by `berth init`.
     #[arg(long, env = "BERTH_PROXY_IDENTITY")]
     pub identity: PathBuf,
-    /// Controllers, any of which will do.
+    /// Controller addresses; the proxy connects to any one of them.
     #[arg(
         long,
         env = "BERTH_PROXY_CONTROLLERS",
@@ -21,28 +21,28 @@ pub struct Config {
         required = true
     )]
     pub controllers: Vec<String>,
-    /// Where it keeps what it serves, for a start while no controller answers.
+    /// Directory for the cached configuration, used at startup until a controller responds.
     #[arg(long, env = "BERTH_PROXY_DATA_DIR")]
     pub data_dir: PathBuf,
-    /// Region whose load balancers it serves [default: the deployment's own].
+    /// Region to serve [default: the controllers' default region].
     #[arg(long, env = "BERTH_PROXY_REGION")]
     pub region: Option<String>,
-    /// Name of the host [default: its own].
+    /// Host name reported to the controllers [default: the system's host name].
     #[arg(long, env = "BERTH_PROXY_HOST_NAME", default_value = "")]
     pub host_name: String,
-    /// Where metrics and health are served.
+    /// Listen address for /metrics, /healthz and /readyz.
     #[arg(long, env = "BERTH_PROXY_OPS_LISTEN", default_value = "127.0.0.1:7482")]
     pub ops_listen: SocketAddr,
-    /// File that gets the bound addresses once the proxy runs.
+    /// Write the bound addresses to this file after startup.
     #[arg(long, env = "BERTH_PROXY_READY_FILE")]
     pub ready_file: Option<PathBuf>,
-    /// What is logged.
+    /// Log level or filter.
     #[arg(long, env = "BERTH_PROXY_LOG", default_value = "info")]
     pub log: String,
-    /// Logs are lines of JSON.
+    /// Write logs as JSON lines.
     #[arg(long, env = "BERTH_PROXY_LOG_JSON")]
     pub log_json: bool,
-    /// Where spans are sent.
+    /// OTLP endpoint for traces.
     #[arg(long, env = "BERTH_PROXY_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
 }

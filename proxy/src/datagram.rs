@@ -62,7 +62,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
     let serving = async {
         let socket = patiently(place, || bind(place)).await;
         let (outside, port) = (Arc::new(socket), place.port());
-        info!(%place, "listening for datagrams");
+        info!(%place, "listening for UDP");
         let mut buffer = vec![0; BYTES];
         loop {
             let received = outside.async_io(Interest::READABLE, || receive(&outside, &mut buffer)).await;
@@ -73,7 +73,7 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
                 Err(error) => Err(error),
             };
             if let Err(error) = passed {
-                debug!(port, %error, "a datagram is lost");
+                debug!(port, %error, "dropped a UDP packet");
             }
         }
     };
@@ -102,7 +102,8 @@ async fn pass(
     let flow = match known {
         Some(known) if known.target().is_well() && !known.target().has_left() => known,
         known => {
-            let busy = choose(traffic, port, ends).ok_or_else(|| io::Error::other("nobody takes it"))?;
+            let busy = choose(traffic, port, ends)
+                .ok_or_else(|| io::Error::other("no target is available or the source is not allowed"))?;
             match known.filter(|known| known.target().address == busy.target().address) {
                 Some(same) => same,
                 None => open(traffic, (port, ends), busy, (outside, scope)).await?,
@@ -138,7 +139,7 @@ async fn open(
     let (end, ended) = oneshot::channel();
     traffic.flows().0.lock().put((port, ends), Kept { flow: Arc::downgrade(&flow), _end: end });
     let (own, outside, port_ends) = (Arc::clone(&flow), Arc::clone(outside), scope.token().clone());
-    scope.spawn("datagrams of a client", OnError::Log, async move {
+    scope.spawn("UDP flow", OnError::Log, async move {
         let target_leaves = own.target().scope.token().clone();
         let answering = own.pace.unless_idle(own.answer(&outside, &own.pace));
         let is_left = tokio::select! {
@@ -175,7 +176,10 @@ fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
         _ => None,
     });
     let ends = message.address.map(SocketAddrV4::from).zip(own);
-    Ok((message.bytes, ends.ok_or_else(|| io::Error::other("it does not say whose it is"))?))
+    Ok((
+        message.bytes,
+        ends.ok_or_else(|| io::Error::other("the packet has no source or destination address"))?,
+    ))
 }
 
 fn send(socket: &UdpSocket, datagram: &[u8], (client, own): Ends) -> io::Result<()> {
@@ -225,7 +229,7 @@ impl Flow {
             pace.note();
             let sent = outside.async_io(Interest::WRITABLE, || send(outside, &datagram, self.ends)).await;
             if let Err(error) = sent {
-                debug!(%error, "an answer is lost");
+                debug!(%error, "dropped a UDP response");
             }
         }
     }

@@ -63,9 +63,11 @@ pub(crate) async fn answer(
     let body = Watched::new(body, pace.clone(), record.as_ref().map(Record::received));
     let answer = forward(traffic, origin, (head, body, client), (pace, &mut record)).await;
     let mut response = answer.unwrap_or_else(|fault| {
+        listener.counters.count_error(fault.reason());
         listener.faults.note(fault.status().as_u16());
         fault.into_response()
     });
+    listener.counters.count_response(response.status().as_u16());
     headers::finish(response.headers_mut(), &listener.http);
     if let Some(mut record) = record {
         record.answered(&response);
@@ -220,12 +222,14 @@ fn relay(
         if let Some(record) = &mut record {
             record.answered(&response);
         }
+        // The task of the client's connection ends with the upgrade, and gives up its seat.
+        let seat = traffic.seat();
         traffic.scope().spawn("upgraded connection", OnError::Log, async move {
             let moved = tunnel(client, target, &pace.endless()).await;
             if let Some(record) = &mut record {
                 record.add_sent(moved);
             }
-            drop((busy, connection));
+            drop((busy, connection, seat));
             Ok::<(), Infallible>(())
         });
         return response.map(|_| Either::Right(http_body_util::Full::default()));
@@ -246,7 +250,7 @@ async fn tunnel(client: OnUpgrade, target: OnUpgrade, pace: &Pace) -> usize {
     match pace.unless_idle(copy_bidirectional(&mut client, &mut target)).await {
         Some(Ok(_)) => {}
         Some(Err(error)) => tracing::debug!(%error, "an upgraded connection ended"),
-        None => tracing::debug!("an upgraded connection was silent for too long"),
+        None => tracing::debug!("an upgraded connection reached the idle timeout"),
     }
     drop(target);
     sent

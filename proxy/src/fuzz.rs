@@ -21,8 +21,8 @@ pub fn pattern(pattern: &str, text: &[u8]) -> bool {
 
 /// Any frame says who has which address, or nothing.
 pub fn neighbour(frame: &[u8]) {
-    if let Some((_, address)) = crate::arp::claim(frame) {
-        assert!(!address.is_unspecified(), "{frame:?}");
+    if let Some(claim) = crate::arp::claim(frame) {
+        assert!(!claim.address.is_unspecified(), "{frame:?}");
     }
 }
 

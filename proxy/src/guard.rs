@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use berth_process::jwt::{self, Token, seconds};
 use berth_proto::traffic::v1 as wire;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use jsonwebtoken::jwk::JwkSet;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
-use serde_json::{Map, Value};
+use jsonwebtoken::Algorithm;
+use serde_json::Value;
 
 use crate::answer::Fault;
 
@@ -25,9 +26,11 @@ pub(crate) struct Guard {
 }
 
 /// Keys that tokens are signed with.
+#[derive(Debug)]
 pub(crate) struct KeySet {
     text: String,
-    keys: Vec<(Option<String>, DecodingKey)>,
+    keys: jwt::KeySet,
+    is_stale: AtomicBool,
 }
 
 // === impl KeySet ===
@@ -35,11 +38,8 @@ pub(crate) struct KeySet {
 impl KeySet {
     /// Those of a set in JSON; those that cannot be used are left out.
     pub(crate) fn new(text: &str) -> Self {
-        let set = serde_json::from_str(text).unwrap_or(JwkSet { keys: Vec::new() });
-        let key = |key: &jsonwebtoken::jwk::Jwk| {
-            Some((key.common.key_id.clone(), DecodingKey::from_jwk(key).ok()?))
-        };
-        Self { text: text.to_owned(), keys: set.keys.iter().filter_map(key).collect() }
+        let keys = jwt::KeySet::parse(text.as_bytes()).unwrap_or_default();
+        Self { text: text.to_owned(), keys, is_stale: AtomicBool::new(false) }
     }
 
     /// Whether it was made of this.
@@ -47,17 +47,9 @@ impl KeySet {
         self.text == text
     }
 
-    /// The key of a name; the only one there is for a token that names none.
-    fn find(&self, name: Option<&str>) -> Option<&DecodingKey> {
-        let named = self.keys.iter().find(|(known, _)| name.is_some() && known.as_deref() == name);
-        let only = || self.keys.first().filter(|_| name.is_none() && self.keys.len() == 1);
-        named.or_else(only).map(|(_, key)| key)
-    }
-}
-
-impl std::fmt::Debug for KeySet {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("KeySet").field("keys", &self.keys.len()).finish_non_exhaustive()
+    /// Whether it has failed to verify a token since the last call, so that the provider may have a newer key.
+    pub(crate) fn take_stale(&self) -> bool {
+        self.is_stale.swap(false, Ordering::Relaxed)
     }
 }
 
@@ -78,8 +70,12 @@ impl Guard {
         let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (scheme, token) = said.split_once(' ').ok_or(Fault::Unproven)?;
         let keys = self.keys.as_ref().ok_or(Fault::NoKeys)?;
-        let claims = claims(token.trim(), keys).filter(|_| scheme.eq_ignore_ascii_case("bearer"));
-        let claims = claims.ok_or(Fault::Unproven)?;
+        let token = Token::parse(token.trim()).filter(|token| token.algorithm == Algorithm::RS256);
+        let token = token.filter(|_| scheme.eq_ignore_ascii_case("bearer")).ok_or(Fault::Unproven)?;
+        let Some(claims) = keys.keys.verify(&token) else {
+            keys.is_stale.store(true, Ordering::Relaxed);
+            return Err(Fault::Unproven);
+        };
         let time = |name: &str| claims.get(name).map(|value| seconds(value).unwrap_or(i64::MAX));
         let is_good = time("exp").is_some_and(|end| end != i64::MAX && end.saturating_add(LEEWAY_S) > now)
             && ["nbf", "iat"].into_iter().filter_map(time).all(|begin| begin <= now.saturating_add(LEEWAY_S))
@@ -87,22 +83,6 @@ impl Guard {
             && self.told.claims.iter().all(|claim| holds(claim, claims.get(&claim.name)));
         if is_good { Ok(()) } else { Err(Fault::Unproven) }
     }
-}
-
-/// What a token says, if one of these keys signed it.
-fn claims(token: &str, keys: &KeySet) -> Option<Map<String, Value>> {
-    let header = decode_header(token).ok().filter(|header| header.alg == Algorithm::RS256)?;
-    let mut validation = Validation::new(Algorithm::RS256);
-    // The clock is ours, and the rest is looked at by who asks.
-    (validation.validate_exp, validation.validate_nbf, validation.validate_aud) = (false, false, false);
-    validation.required_spec_claims.clear();
-    Some(decode(token, keys.find(header.kid.as_deref())?, &validation).ok()?.claims)
-}
-
-/// A time, of which parts of a second do not count. Source: RFC 7519, section 2, `NumericDate`.
-fn seconds(said: &Value) -> Option<i64> {
-    let text = said.as_number()?.to_string();
-    text.split('.').next()?.parse().ok()
 }
 
 fn holds(claim: &wire::Claim, said: Option<&Value>) -> bool {

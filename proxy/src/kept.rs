@@ -29,7 +29,7 @@ impl Kept {
         let path = self.0.with_file_name(LAST);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
         if let Err(error) = std::fs::write(&path, id) {
-            tracing::warn!(%error, path = %path.display(), "who is here cannot be kept for the next start");
+            tracing::warn!(%error, path = %path.display(), "cannot save the proxy ID");
         }
         before
     }
@@ -38,7 +38,7 @@ impl Kept {
     pub(crate) fn load(&self) -> Option<Table> {
         let bytes = std::fs::read(&self.0).ok()?;
         Table::read(&bytes)
-            .inspect_err(|error| tracing::warn!(%error, path = %self.0.display(), "the table that was kept cannot be read"))
+            .inspect_err(|error| tracing::warn!(%error, path = %self.0.display(), "cannot read the cached configuration"))
             .ok()
     }
 
@@ -75,7 +75,7 @@ impl Kept {
             file.write_all(&table.encode_to_vec())
         };
         if let Err(error) = write().and_then(|()| std::fs::rename(&beside, &self.0)) {
-            tracing::warn!(%error, path = %self.0.display(), "the table cannot be kept for the next start");
+            tracing::warn!(%error, path = %self.0.display(), "cannot cache the configuration");
         }
     }
 }

@@ -22,14 +22,15 @@ use berth_process::ops::{self, Readiness};
 use berth_process::presence;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
-use prometheus_client::registry::Registry;
 
 mod access_log;
 mod address;
 mod answer;
 mod arp;
+mod certificates;
 mod client;
 pub mod config;
+mod conflict;
 mod connection;
 mod cookie;
 mod datagram;
@@ -47,6 +48,7 @@ mod kept;
 mod limits;
 mod listen;
 mod liveness;
+mod metrics;
 mod outward;
 mod pace;
 mod passage;
@@ -85,20 +87,21 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let identity = ProxyIdentity::load(&config.identity).context("load the identity")?;
     let readiness = Readiness::new();
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
-    let ops_address = listen.local_addr().context("read the address of the operator's port")?;
-    let (scope, ready) = (shutdown.clone(), readiness.clone());
-    shutdown.spawn("ops", OnError::Shutdown, async move {
-        ops::serve(listen, Registry::default(), ready, &scope).await
-    });
-    // By which the resolver of this host knows that somebody takes what is meant for names.
-    let _sign = presence::sign(&identity.cluster_id, config.region.as_deref());
+    let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let threads = Threads::start().context("start the threads that serve clients")?;
     let traffic = Traffic::new(shutdown.child(), threads, Sockets::from_environment());
     liveness::start(&traffic, identity.cluster_id.clone(), config.region.clone(), &shutdown);
+    let registry = metrics::registry(traffic.clone());
+    let (scope, ready) = (shutdown.clone(), readiness.clone());
+    shutdown.spawn(
+        "ops",
+        OnError::Shutdown,
+        async move { ops::serve(listen, registry, ready, &scope).await },
+    );
     let kept = Kept::new(&config.data_dir).with_context(|| format!("use {}", config.data_dir.display()))?;
     if let Some(table) = kept.load() {
         traffic.serve(&table);
-        readiness.set_ready(true, "serving what was served before");
+        readiness.set_ready(true, "serving the cached configuration");
     }
     let (key, clock, entropy) = (&identity.proxy_key, Clock::system(), Entropy::system());
     let signer = Signer::new(&*key.access_key_id, &*key.secret_access_key, clock);
@@ -141,8 +144,8 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         write_ready_file(path, &ops_address.to_string())?;
     }
     shutdown.wait_for_signal().await;
-    shutdown.drain(limits::DRAIN).await.context("end")?;
-    anyhow::ensure!(!shutdown.failed(), "a part of the proxy failed");
+    shutdown.drain(limits::DRAIN).await.context("shut down")?;
+    anyhow::ensure!(!shutdown.failed(), "a proxy component failed");
     Ok(())
 }
 

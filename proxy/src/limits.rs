@@ -84,7 +84,7 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
 /// Clients that are connected at a time; one more is turned away. Each takes 22 KB until it is [`QUIET`] and 2 after, and twice [`HEAD_BYTES`] at most while it asks.
-pub(crate) const CLIENTS: usize = 50_000;
+const CLIENTS: usize = 50_000;
 
 /// Clients whose datagrams go to a target, each over a socket of its own.
 pub(crate) const FLOWS: NonZeroUsize = NonZeroUsize::new(8_192).expect("it is not 0");
@@ -95,3 +95,21 @@ pub(crate) const SILENT_FLOW: Duration = Duration::from_secs(120);
 
 /// How long a target that leaves may be silent before it is let go of.
 pub(crate) const LAST_ANSWER: Duration = Duration::from_secs(1);
+
+/// [`CLIENTS`], or as many as fit into this limit of open files. Each needs two sockets; a third of the limit is left for pipes, pooled
+/// connections, health checks and UDP.
+pub(crate) fn clients(open_files: Option<u64>) -> usize {
+    open_files.and_then(|limit| usize::try_from(limit / 3).ok()).map_or(CLIENTS, |fit| fit.min(CLIENTS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_systemd_unit_allows_enough_files_for_all_clients() {
+        let unit = include_str!("../../deploy/systemd/berth-proxy.service");
+        let limit = unit.lines().find_map(|line| line.strip_prefix("LimitNOFILE=")?.parse().ok()).unwrap();
+        assert_eq!([Some(limit), Some(3_000), None].map(clients), [CLIENTS, 1_000, CLIENTS]);
+    }
+}

@@ -26,18 +26,18 @@ pub(crate) async fn serve(traffic: Traffic, place: SocketAddrV4, scope: Shutdown
         info!(%place, "listening");
         loop {
             match listener.accept().await {
-                Ok((stream, peer)) => match asked(&traffic, &stream, peer).map(|at| (at, traffic.seat())) {
+                Ok((stream, peer)) => match admit(&traffic, &stream, peer) {
                     Some((at, Some(seat))) => {
                         if let Err(error) = hand_over(&traffic, (at, peer), (stream, seat), &scope) {
-                            debug!(%peer, %error, "a connection cannot be set up");
+                            debug!(%peer, %error, "cannot set up a connection");
                         }
                     }
-                    None => debug!(%place, %peer, "a client that may not connect was turned away"),
+                    None => debug!(%place, %peer, "rejected a connection from a source that is not allowed"),
                     Some((_, None)) if told.is_none_or(|at| at.elapsed() >= limits::BIND_TOLD) => {
                         warn!(
                             %place,
-                            clients = limits::CLIENTS,
-                            "as many clients as there may be: turning others away"
+                            clients = traffic.client_limit(),
+                            "connection limit reached; rejecting new connections"
                         );
                         told = Some(Instant::now());
                     }
@@ -81,7 +81,7 @@ pub(crate) async fn patiently<T>(place: SocketAddrV4, attempt: impl Fn() -> io::
             continue;
         }
         if told.is_none_or(|at: Instant| at.elapsed() >= limits::BIND_TOLD) {
-            warn!(%place, %error, "a load balancer's port cannot be taken on this host; trying on");
+            warn!(%place, %error, "cannot bind a listener port; retrying");
             told = Some(Instant::now());
         }
         sleep(limits::BIND_RETRY).await;
@@ -111,8 +111,14 @@ fn hand_over(
     Ok(())
 }
 
-/// Where a client came to, if it may.
-fn asked(traffic: &Traffic, stream: &TcpStream, peer: SocketAddr) -> Option<SocketAddrV4> {
+/// The address that a client connected to, unless it is not allowed there, and its seat, unless the proxy is full.
+fn admit(traffic: &Traffic, stream: &TcpStream, peer: SocketAddr) -> Option<(SocketAddrV4, Option<Seat>)> {
     let SocketAddr::V4(at) = stream.local_addr().ok()? else { return None };
-    traffic.routes().find(at)?.lets_in(peer, (*at.ip()).into()).then_some(at)
+    let routes = traffic.routes();
+    let listener = routes.find(at)?;
+    let admitted = listener.lets_in(peer, (*at.ip()).into()).then(|| (at, traffic.seat()));
+    if !matches!(admitted, Some((_, Some(_)))) {
+        listener.counters.rejected.inc();
+    }
+    admitted
 }

@@ -57,7 +57,7 @@ impl Passage {
             return;
         }
         *keys = told.and_then(|told| {
-            Keys::new(told).inspect_err(|error| warn!(%error, "no way to the proxies of other hosts")).ok()
+            Keys::new(told).inspect_err(|error| warn!(%error, "cannot configure mTLS between proxies")).ok()
         });
     }
 
@@ -103,7 +103,7 @@ impl Passage {
             relay::copy(client, Socket::new(target, None)?, Idle::new(SILENCE, Activity::Payload)).await
         };
         if let Err(error) = passed.await {
-            debug!(%peer, %error, "a connection of another proxy ended");
+            debug!(%peer, %error, "an mTLS tunnel from another proxy failed");
         }
     }
 }
@@ -130,7 +130,7 @@ async fn known(traffic: &Traffic, name: SocketAddr) -> io::Result<SocketAddr> {
             return Ok(name);
         }
         if began.elapsed() > NEWS {
-            return Err(io::Error::other(format!("{name} is no target")));
+            return Err(io::Error::other(format!("{name} is not a registered target")));
         }
         sleep(LOOK_AGAIN).await;
     }

@@ -74,7 +74,9 @@ pub(crate) fn expression(text: &str, case: Case) -> Option<Regex> {
     builder.case_insensitive(case == Case::Ignored).size_limit(EXPRESSION_BYTES);
     let built = builder.build();
     built
-        .inspect_err(|error| warn!(%error, expression = text, "a condition cannot be read, and never holds"))
+        .inspect_err(
+            |error| warn!(%error, expression = text, "invalid rule condition; it matches no request"),
+        )
         .ok()
 }
 

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use crate::headers::{Origin, is_grpc, upgrade};
 use crate::rule::{Action, Rule, host, without_port};
 use crate::target::Target;
-use crate::tls::Secure;
 use crate::traffic::Traffic;
 
 /// What is written where there is nothing.
@@ -60,9 +59,9 @@ pub(crate) struct Record {
 
 impl Visit {
     /// Of a client that speaks TLS or not.
-    pub(crate) fn new(traffic: &Traffic, tls: Option<(&ServerConnection, &Secure)>) -> Self {
+    pub(crate) fn new(traffic: &Traffic, tls: Option<(&ServerConnection, &str)>) -> Self {
         let id = traffic.entropy().u128();
-        let Some((connection, secure)) = tls else { return Self { id, ..Self::default() } };
+        let Some((connection, certificate)) = tls else { return Self { id, ..Self::default() } };
         let host = connection.server_name().unwrap_or_default().to_owned();
         Self {
             id,
@@ -72,7 +71,7 @@ impl Visit {
                 Some(ProtocolVersion::TLSv1_3) => "TLSv1.3",
                 _ => NOTHING,
             },
-            certificate: secure.certificate(&host).to_owned(),
+            certificate: certificate.to_owned(),
             host,
         }
     }

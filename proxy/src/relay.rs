@@ -18,7 +18,6 @@ use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
@@ -54,7 +53,7 @@ pub(crate) async fn serve(
     let passed = async {
         let Some(secure) = &listener.tls else {
             if listener.is_secure {
-                return Err(io::Error::other("no certificate can be used"));
+                return Err(io::Error::other("the listener has no usable certificate"));
             }
             let (target, _busy) = connect(traffic, (at, peer)).await?;
             let idle = Idle::new(idle_timeout, activity);
@@ -63,8 +62,9 @@ pub(crate) async fn serve(
                 Outward::Secure(target) => copy(client, *target, idle).await,
             };
         };
-        let accepting = TlsAcceptor::from(Arc::clone(&secure.config)).accept(client);
-        let client = timeout(limits::HANDSHAKE, accepting).await??;
+        let (client, _) = secure.accept(client).await.inspect_err(|_| {
+            listener.counters.tls_errors.inc();
+        })?;
         let (target, _busy) = connect(traffic, (at, peer)).await?;
         let idle = Idle::new(idle_timeout, activity);
         match target {
@@ -73,7 +73,7 @@ pub(crate) async fn serve(
         }
     };
     if let Err(error) = passed.await {
-        debug!(%peer, %at, %error, "a connection that was passed on ended");
+        debug!(%peer, %at, %error, "a TCP connection failed");
     }
 }
 
@@ -138,7 +138,7 @@ async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> i
             Err(_) => tried.push(target.address),
         }
     }
-    Err(io::Error::other("no target takes connections"))
+    Err(io::Error::other("no target accepted the connection"))
 }
 
 /// Who gets what a client begins, but for those that were tried; and whether that is told whose it is.

@@ -16,7 +16,7 @@ use crate::guard::{Guard, KeySet};
 use crate::limits;
 use crate::pattern::Block;
 use crate::rule::{Action, Forward, Matcher, Rule, select};
-use crate::tally::Faults;
+use crate::tally::{Faults, ListenerCounters};
 use crate::tls::Secure;
 
 /// See the module.
@@ -64,6 +64,9 @@ pub(crate) struct Listener {
     /// Other proxies come here.
     pub(crate) is_passage: bool,
     pub(crate) is_service_connect: bool,
+    /// The ARN of its load balancer; empty for Service Connect.
+    pub(crate) load_balancer: String,
+    pub(crate) counters: Arc<ListenerCounters>,
 }
 
 /// Addresses that carriers and overlays use inside. Source: RFC 6598.
@@ -106,6 +109,16 @@ impl Routes {
     /// The answer to who issues certificates and asks whose a host is. Source: RFC 8555, section 8.3.
     pub(crate) fn proof(&self, path: &str) -> Option<&str> {
         self.proofs.get(path.strip_prefix("/.well-known/acme-challenge/")?).map(String::as_str)
+    }
+
+    /// URLs of the key sets that the controller should fetch again.
+    pub(crate) fn take_stale_key_sets(&self) -> Vec<String> {
+        self.key_sets.iter().filter(|(_, keys)| keys.take_stale()).map(|(url, _)| url.clone()).collect()
+    }
+
+    /// All listeners except those for UDP.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (&SocketAddrV4, &Arc<Listener>)> {
+        self.listeners.iter()
     }
 
     /// Whose a connection is that came here.
@@ -156,7 +169,9 @@ impl Routes {
                 guard: None,
             });
         }
-        let known = place(told).and_then(|at| before.listeners.get(&at)?.tls.as_ref());
+        let previous = place(told).and_then(|at| before.listeners.get(&at));
+        let previous = previous.filter(|previous| previous.load_balancer == told.load_balancer);
+        let known = previous.and_then(|previous| previous.tls.as_ref());
         let faults = if told.load_balancer.is_empty() {
             Arc::default()
         } else {
@@ -180,6 +195,8 @@ impl Routes {
             faults,
             is_passage: told.is_passage,
             is_service_connect: told.is_of_names,
+            load_balancer: told.load_balancer.clone(),
+            counters: previous.map(|previous| Arc::clone(&previous.counters)).unwrap_or_default(),
         }
     }
 

@@ -60,7 +60,7 @@ impl Session {
             if token.is_cancelled() {
                 return;
             }
-            info!(controller, error = %chain(&ended), "no session; serving what is known");
+            info!(controller, error = %chain(&ended), "no controller session; serving the last configuration");
             if had_table {
                 backoff.reset();
             }
@@ -74,13 +74,13 @@ impl Session {
             ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone());
         let (sender, reports) = mpsc::channel(OUTBOUND);
         if sender.try_send(self.report()).is_err() {
-            return (Status::internal("the first report was not taken"), false);
+            return (Status::internal("cannot queue the first report"), false);
         }
         let begun = token.run_until_cancelled(client.session(ReceiverStream::new(reports))).await;
         let mut tables = match begun {
             Some(Ok(answer)) => answer.into_inner(),
             Some(Err(status)) => return (status, false),
-            None => return (Status::cancelled("the proxy ends"), false),
+            None => return (Status::cancelled("the proxy is shutting down"), false),
         };
         let mut ticks = interval(REPORT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -114,7 +114,7 @@ impl Session {
                 // Cancel-safe: it stays cancelled.
                 () = token.cancelled() => {
                     self.part(&sender, &mut tables).await;
-                    return (Status::cancelled("the proxy ends"), had_table);
+                    return (Status::cancelled("the proxy is shutting down"), had_table);
                 }
             }
             let report = if std::mem::take(&mut is_beat) {
@@ -123,7 +123,7 @@ impl Session {
                 self.report()
             };
             if sender.try_send(report).is_err() {
-                return (Status::unavailable("the controller does not read"), had_table);
+                return (Status::unavailable("the controller is not reading reports"), had_table);
             }
         }
     }
@@ -139,6 +139,7 @@ impl Session {
             predecessor: self.predecessor.clone(),
             can_hold: address::is_allowed(),
             proofs: self.traffic.routes().proofs.keys().cloned().collect(),
+            stale_key_sets: self.traffic.routes().take_stale_key_sets(),
             ..Report::default()
         }
     }

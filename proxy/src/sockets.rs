@@ -39,7 +39,9 @@ impl Sockets {
         let keeper = std::env::var_os("NOTIFY_SOCKET").and_then(|name| {
             let connected = connect(&name);
             connected
-                .inspect_err(|error| warn!(%error, "ports are closed while this program is restarted"))
+                .inspect_err(
+                    |error| warn!(%error, "cannot connect to systemd; listeners will close during restarts"),
+                )
                 .ok()
         });
         Self { inherited, keeper }
@@ -81,7 +83,7 @@ impl Sockets {
         }
         let sent = sendmsg(keeper, &[IoSlice::new(text.as_bytes())], &mut control, SendFlags::empty());
         if let Err(error) = sent {
-            warn!(%error, "a port will be closed while this program is restarted");
+            warn!(%error, "cannot pass a listener to systemd; it will close during restarts");
         }
     }
 }

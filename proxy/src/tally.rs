@@ -7,6 +7,7 @@ use std::time::Duration;
 use berth_proto::latency::{self, BUCKETS};
 use berth_proto::traffic::v1 as wire;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 
 /// Of a target group.
 #[derive(Debug)]
@@ -22,6 +23,30 @@ pub(crate) struct Tally {
 /// Of a load balancer: the requests that it had to answer itself, by the status that they got.
 #[derive(Debug, Default)]
 pub(crate) struct Faults(Mutex<BTreeMap<u32, u64>>);
+
+/// The metrics of a listener.
+#[derive(Debug, Default)]
+pub(crate) struct ListenerCounters {
+    pub(crate) accepted: Counter,
+    pub(crate) rejected: Counter,
+    pub(crate) tls_errors: Counter,
+    /// By status class, from 1xx. Statuses above 599 count as 5xx.
+    pub(crate) responses: [Counter; 5],
+    /// The proxy's own error responses, by reason.
+    pub(crate) errors: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+// === impl ListenerCounters ===
+
+impl ListenerCounters {
+    pub(crate) fn count_response(&self, status: u16) {
+        self.responses[usize::from(status / 100).clamp(1, 5) - 1].inc();
+    }
+
+    pub(crate) fn count_error(&self, reason: &'static str) {
+        *self.errors.lock().entry(reason).or_default() += 1;
+    }
+}
 
 // === impl Tally ===
 

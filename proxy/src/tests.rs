@@ -21,6 +21,7 @@ mod early;
 mod framing;
 mod grpc;
 mod http2;
+mod metrics;
 mod passage;
 mod quiet;
 mod requests;

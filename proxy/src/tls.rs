@@ -1,17 +1,21 @@
-//! TLS: which certificate a client gets, by the host that it names.
+//! The TLS settings of a listener, and the handshake with a client.
 
-use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use berth_proto::traffic::v1 as wire;
 use rustls::crypto::ring::{Ticketer, default_provider};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::server::{Acceptor, ResolvesServerCert};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedProtocolVersion};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 use tracing::warn;
+
+use crate::certificates::Certificates;
+use crate::limits::HANDSHAKE;
 
 /// What clients that speak HTTP/2 ask for.
 pub(crate) const HTTP2: &[u8] = b"h2";
@@ -23,27 +27,21 @@ const HTTP10: &[u8] = b"http/1.0";
 pub(crate) struct Secure {
     told: (wire::Tls, Vec<wire::Certificate>),
     speaks_http: bool,
-    pub(crate) config: Arc<ServerConfig>,
+    config: Arc<ServerConfig>,
     certificates: Arc<Certificates>,
 }
-
-/// The certificates of a listener.
-#[derive(Debug)]
-struct Certificates {
-    default: Named,
-    /// By the hosts that they are for; `*.shop.example` by `.shop.example`.
-    by_host: BTreeMap<String, Named>,
-}
-
-/// A certificate and its ARN.
-type Named = (Arc<CertifiedKey>, Arc<str>);
 
 // === impl Secure ===
 
 impl Secure {
-    /// The ARN of the certificate that a client gets who names this host.
-    pub(crate) fn certificate(&self, host: &str) -> &str {
-        &self.certificates.of(host).1
+    /// Completes the handshake. Also returns the ARN of the certificate that was served.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream<TcpStream>, &str)> {
+        let handshake = async {
+            let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+            let arn = self.certificates.for_client(&started.client_hello()).arn.as_str();
+            Ok((started.into_stream(Arc::clone(&self.config)).await?, arn))
+        };
+        timeout(HANDSHAKE, Box::pin(handshake)).await?
     }
 
     /// The TLS that a table tells of, which is the one of before if that says the same. Nothing where no certificate can be used.
@@ -67,7 +65,9 @@ impl Secure {
         let versions: Vec<_> = versions.into_iter().filter(|(_, has)| *has).map(|(one, _)| one).collect();
         let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
         let builder = builder.with_protocol_versions(&versions);
-        let builder = builder.inspect_err(|error| warn!(%error, "no version of TLS is left")).ok()?;
+        let builder = builder
+            .inspect_err(|error| warn!(%error, "the listener's policy enables no supported TLS version"))
+            .ok()?;
         let mut config = builder
             .with_no_client_auth()
             .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
@@ -88,46 +88,6 @@ impl Secure {
     }
 }
 
-// === impl Certificates ===
-
-impl Certificates {
-    fn new(all: &[wire::Certificate]) -> Option<Self> {
-        let (mut default, mut by_host) = (None, BTreeMap::new());
-        for one in all {
-            let Some(key) = certified(one) else {
-                warn!(certificate = one.arn, "a certificate cannot be used");
-                continue;
-            };
-            let named: Named = (key, Arc::from(one.arn.as_str()));
-            for name in &one.names {
-                let name = name.strip_prefix('*').unwrap_or(name).to_owned();
-                by_host.entry(name).or_insert_with(|| named.clone());
-            }
-            default.get_or_insert(named);
-        }
-        Some(Self { default: default?, by_host })
-    }
-
-    /// The one for a host, else one for all hosts beside it, else the default.
-    fn of(&self, host: &str) -> &Named {
-        let host = host.to_lowercase();
-        let beside = || self.by_host.get(&host[host.find('.')?..]);
-        self.by_host.get(&host).or_else(beside).unwrap_or(&self.default)
-    }
-}
-
-impl ResolvesServerCert for Certificates {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&hello.server_name().map_or(&self.default, |host| self.of(host)).0))
-    }
-}
-
-fn certified(one: &wire::Certificate) -> Option<Arc<CertifiedKey>> {
-    let chain = CertificateDer::pem_slice_iter(one.chain_pem.as_bytes()).collect::<Result<_, _>>().ok()?;
-    let key = PrivateKeyDer::from_pem_slice(one.private_key_pem.as_bytes()).ok()?;
-    CertifiedKey::from_der(chain, key, &default_provider()).ok().map(Arc::new)
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use rcgen::{CertificateParams, KeyPair};
@@ -144,25 +104,6 @@ pub(crate) mod tests {
             chain_pem: certificate.expect("a certificate").pem(),
             private_key_pem: key.serialize_pem(),
             names,
-        }
-    }
-
-    #[test]
-    fn a_client_gets_the_certificate_of_the_host_that_it_names() {
-        let all = [
-            made("default", &["one.example"]),
-            made("wild", &["*.shop.example"]),
-            made("exact", &["a.shop.example"]),
-        ];
-        let certificates = Certificates::new(&all).expect("certificates");
-        let of = |host: &str| {
-            let (found, arn) = certificates.of(host);
-            all.iter().position(|one| certified(one).expect("usable").cert == found.cert && *one.arn == **arn)
-        };
-        let rows =
-            [("a.shop.example", 2), ("B.Shop.Example", 1), ("x.y.shop.example", 0), ("shop.example", 0)];
-        for (host, expected) in rows {
-            assert_eq!(of(host), Some(expected), "{host}");
         }
     }
 

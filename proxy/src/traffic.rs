@@ -1,7 +1,7 @@
 //! What is served: the table as it is now, and the targets that left it and still have requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -10,9 +10,11 @@ use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1 as wire;
 use parking_lot::{Mutex, RwLock};
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Notify, watch};
 
 use crate::access_log::Lines;
+use crate::conflict::Assignment;
 use crate::datagram::{self, Flows};
 use crate::group::Group;
 use crate::passage::Passage;
@@ -33,6 +35,7 @@ pub(crate) struct Seat(Traffic);
 #[derive(Debug)]
 struct Inner {
     clients: AtomicUsize,
+    client_limit: usize,
     routes: RwLock<Arc<Routes>>,
     leaving: Mutex<Vec<Arc<Target>>>,
     places: Mutex<BTreeMap<Place, Shutdown>>,
@@ -40,7 +43,7 @@ struct Inner {
     passage: Passage,
     access_logs: Lines,
     /// Addresses that the host is to have.
-    addresses: watch::Sender<BTreeSet<Ipv4Addr>>,
+    addresses: watch::Sender<Assignment>,
     /// Whether a controller says so now, or did once.
     is_told: AtomicBool,
     news: Arc<Notify>,
@@ -58,6 +61,7 @@ impl Traffic {
     pub fn new(shutdown: Shutdown, threads: Threads, sockets: Sockets) -> Self {
         Self(Arc::new(Inner {
             clients: AtomicUsize::new(0),
+            client_limit: limits::clients(getrlimit(Resource::Nofile).current),
             routes: RwLock::default(),
             leaving: Mutex::default(),
             places: Mutex::default(),
@@ -129,7 +133,10 @@ impl Traffic {
         drop(leaving);
         self.listen(&wanted);
         let addresses = table.addresses.iter().filter_map(|text| text.parse().ok()).collect();
-        self.0.addresses.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
+        let assignment = Assignment { addresses, revision: table.addresses_revision };
+        self.0
+            .addresses
+            .send_if_modified(|known| std::mem::replace(known, assignment).addresses != known.addresses);
         self.0.news.notify_one();
     }
 
@@ -160,7 +167,15 @@ impl Traffic {
     pub(crate) fn seat(&self) -> Option<Seat> {
         let seated = self.0.clients.fetch_add(1, Ordering::Relaxed);
         let seat = Seat(self.clone());
-        (seated < limits::CLIENTS).then_some(seat)
+        (seated < self.client_limit()).then_some(seat)
+    }
+
+    pub(crate) fn clients(&self) -> usize {
+        self.0.clients.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn client_limit(&self) -> usize {
+        self.0.client_limit
     }
 
     /// Returns when there is something new to report.
@@ -183,7 +198,7 @@ impl Traffic {
     }
 
     /// Addresses that the host is to have, now and later.
-    pub(crate) fn addresses(&self) -> watch::Receiver<BTreeSet<Ipv4Addr>> {
+    pub(crate) fn addresses(&self) -> watch::Receiver<Assignment> {
         self.0.addresses.subscribe()
     }
 
@@ -265,7 +280,7 @@ impl Traffic {
                 let scope = self.0.shutdown.child();
                 if *is_datagram {
                     let serving = datagram::serve(self.clone(), *at, scope.clone());
-                    scope.spawn("listener for datagrams", OnError::Log, serving);
+                    scope.spawn("UDP listener", OnError::Log, serving);
                 } else {
                     scope.spawn("listener", OnError::Log, listen::serve(self.clone(), *at, scope.clone()));
                 }

@@ -59,7 +59,7 @@ async fn an_address_is_elsewhere_soon_after_its_host_is_lost() {
     fleet.register_target(&group, &here, serve().expect("a server")).await.expect("registered");
     let at = SocketAddr::from((address, port));
     until("it answers at its address", SOON, async || answers(at)).await;
-    let has_it = |proxy: &Daemon| proxy.log().contains("this host has an address of a load balancer");
+    let has_it = |proxy: &Daemon| proxy.log().contains("acquired a virtual IP");
     let holder = proxies.iter().position(has_it).expect("one of them has it");
     assert!(!has_it(&proxies[1 - holder]), "only one of them has it");
     fleet.allow_disturbance();
@@ -67,6 +67,41 @@ async fn an_address_is_elsewhere_soon_after_its_host_is_lost() {
     until("it answers elsewhere", SOON, async || answers(at)).await;
     assert!(has_it(&proxies[1 - holder]), "{}", proxies[1 - holder].log_tail());
     drop(proxies);
+    fleet.finish().await;
+}
+
+/// Announces an address as a proxy with the highest possible revision would.
+const CLAIM: &str = "
+import socket, sys
+link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+link.bind(('eth0', 0))
+own, address = link.getsockname()[4], socket.inet_aton(sys.argv[1])
+arp = bytes.fromhex('0806 0001 0800 0604 0001') + own + address + bytes(6) + address
+link.send(bytes([255] * 6) + own + arp + b'berth1' + bytes([255] * 8))
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_virtual_ip_is_removed_when_a_later_holder_claims_it() {
+    if !require_hosts() {
+        return;
+    }
+    let pool = format!("--traffic-addresses {NETWORK}.200/31");
+    let fleet = Fleet::builder().controllers(1).agents(2).on_hosts().simulated().controller_flag(&pool);
+    let fleet = fleet.start().await;
+    let proxy = fleet.start_proxy_beside(0).await.expect("a proxy");
+    fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
+    let address = fleet.balancer_address("shop").await.expect("it has one").to_string();
+    let has_it = || fleet.on_host(Member::Agent(0), &["ip", "address"]).expect("listed").contains(&address);
+    let logged = |text: &str| {
+        ensure!(proxy.log().contains(text), "{}", proxy.log_tail());
+        Ok(())
+    };
+    until("the proxy acquires the address", SOON, async || logged("acquired a virtual IP")).await;
+    assert!(has_it());
+    fleet.on_host(Member::Agent(1), &["python3", "-c", CLAIM, &address]).expect("sent");
+    until("the proxy releases it", SOON, async || logged("no longer holding")).await;
+    assert!(!has_it(), "it is removed without waiting for its lifetime to end");
+    drop(proxy);
     fleet.finish().await;
 }
 

@@ -7,12 +7,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_model::error::{ApiError, Exception};
 use berth_model::iam::IdentityProvider;
+use berth_process::jwt::{KeySet, Token, seconds};
 use berth_process::net::Web;
 use berth_process::telemetry::chain;
-use jsonwebtoken::jwk::JwkSet;
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::Algorithm;
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::limits::{PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
@@ -42,7 +42,7 @@ pub(super) struct Providers {
 #[derive(Clone, Debug)]
 struct Kept {
     at: Instant,
-    keys: Arc<JwkSet>,
+    keys: Arc<KeySet>,
 }
 
 /// What a provider says of somebody, by the names of its claims.
@@ -75,34 +75,26 @@ impl Providers {
         now_unix_ms: i64,
     ) -> Result<Claims, ApiError> {
         let refuse = |text: &str| ApiError::new(Exception::InvalidIdentityToken, text);
-        let header = jsonwebtoken::decode_header(token)
-            .map_err(|_| refuse("The ID Token provided is not a valid JWT."))?;
-        if !ALGORITHMS.contains(&header.alg) {
+        let token = Token::parse(token).ok_or_else(|| refuse("The ID Token provided is not a valid JWT."))?;
+        if !ALGORITHMS.contains(&token.algorithm) {
             return Err(refuse("The ID Token is signed in a way that is not accepted."));
         }
-        let key_id = header.kid.as_deref().unwrap_or_default();
-        let keys = self.keys(&provider.place, key_id).await?;
-        let key = keys.find(key_id).or_else(|| keys.keys.first().filter(|_| header.kid.is_none()));
-        let key =
-            key.ok_or_else(|| refuse("Couldn't retrieve verification key from your identity provider"))?;
-        let key = DecodingKey::from_jwk(key)
-            .map_err(|_| refuse("The key of the identity provider cannot be used"))?;
-        let mut validation = Validation::new(header.alg);
-        // The clock is ours, and the others are told apart below.
-        (validation.validate_exp, validation.validate_nbf, validation.validate_aud) = (false, false, false);
-        validation.required_spec_claims.clear();
-        let token = jsonwebtoken::decode::<Map<String, Value>>(token, &key, &validation);
-        let claims =
-            token.map_err(|_| refuse("The signature of the ID Token is not that of its provider."))?.claims;
+        let keys = self.keys(&provider.place, &token).await?;
+        if !keys.has_key_for(&token) {
+            return Err(refuse("Couldn't retrieve verification key from your identity provider"));
+        }
+        let claims = keys
+            .verify(&token)
+            .ok_or_else(|| refuse("The signature of the ID Token is not that of its provider."))?;
         let now = now_unix_ms.div_euclid(1_000);
-        let time = |name: &str| claims.get(name).and_then(Value::as_i64);
+        let time = |name: &str| claims.get(name).and_then(seconds);
         if time("exp").is_none_or(|until| until.saturating_add(LEEWAY_S) <= now) {
             return Err(ApiError::new(Exception::TokenExpired, "Token expired: it ended before now"));
         }
         if time("nbf").is_some_and(|from| from > now.saturating_add(LEEWAY_S)) {
             return Err(refuse("The ID Token is not good yet."));
         }
-        let claims: Claims = claims.into_iter().map(|(name, value)| (name, texts(&value))).collect();
+        let claims: Claims = claims.iter().map(|(name, value)| (name.clone(), texts(value))).collect();
         if claims.get("sub").is_none_or(Vec::is_empty) {
             return Err(refuse("Missing a required claim: sub"));
         }
@@ -119,12 +111,12 @@ impl Providers {
 
     /// The provider's keys: those that are kept, as long as they are fresh and this one is among them. One that has just been asked is
     /// not asked again, whatever strangers send.
-    async fn keys(&self, place: &str, key_id: &str) -> Result<Arc<JwkSet>, ApiError> {
-        if let Some(keys) = self.kept(place, key_id) {
+    async fn keys(&self, place: &str, token: &Token<'_>) -> Result<Arc<KeySet>, ApiError> {
+        if let Some(keys) = self.kept(place, token) {
             return Ok(keys);
         }
         let _turn = self.turn.lock().await;
-        if let Some(keys) = self.kept(place, key_id) {
+        if let Some(keys) = self.kept(place, token) {
             return Ok(keys);
         }
         let asked = tokio::time::timeout(PROVIDER_PATIENCE, self.fetch(place)).await;
@@ -133,10 +125,10 @@ impl Providers {
         let (keys, reason) = match asked {
             Ok(keys) => (Arc::new(keys), None),
             // Those of before may still be good.
-            Err(reason) => (before.unwrap_or_else(|| Arc::new(JwkSet { keys: Vec::new() })), Some(reason)),
+            Err(reason) => (before.unwrap_or_default(), Some(reason)),
         };
         self.kept.lock().insert(place.to_owned(), Kept { at: Instant::now(), keys: Arc::clone(&keys) });
-        match reason.filter(|_| keys.keys.is_empty()) {
+        match reason.filter(|_| keys.count() == 0) {
             None => Ok(keys),
             Some(reason) => {
                 tracing::info!(provider = place, reason, "the keys of an identity provider cannot be read");
@@ -147,18 +139,20 @@ impl Providers {
         }
     }
 
-    fn kept(&self, place: &str, key_id: &str) -> Option<Arc<JwkSet>> {
+    fn kept(&self, place: &str, token: &Token<'_>) -> Option<Arc<KeySet>> {
         let kept = self.kept.lock().get(place).cloned()?;
         let age = kept.at.elapsed();
-        let has_it = key_id.is_empty() || kept.keys.find(key_id).is_some();
-        (age < PROVIDER_RETRY || (has_it && age < PROVIDER_KEYS_FRESH)).then_some(kept.keys)
+        // By the signature, because a provider may rotate a key without changing its `kid`.
+        let has_it = || kept.keys.verify(token).is_some();
+        (age < PROVIDER_RETRY || (has_it() && age < PROVIDER_KEYS_FRESH)).then_some(kept.keys)
     }
 
-    async fn fetch(&self, place: &str) -> Result<JwkSet, String> {
+    async fn fetch(&self, place: &str) -> Result<KeySet, String> {
         let discovery = self.get(&format!("https://{place}/.well-known/openid-configuration")).await?;
         let url = discovery["jwks_uri"].as_str().filter(|url| url.starts_with("https://"));
         let keys = self.get(url.ok_or("its configuration names no https jwks_uri")?).await?;
-        serde_json::from_value(keys).map_err(|error| format!("its keys cannot be read: {error}"))
+        KeySet::parse(keys.to_string().as_bytes())
+            .map_err(|error| format!("its keys cannot be read: {error}"))
     }
 
     async fn get(&self, url: &str) -> Result<Value, String> {

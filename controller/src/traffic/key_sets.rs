@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use berth_process::jwt::KeySet;
 use berth_process::net::Web;
 use berth_process::telemetry::chain;
-use jsonwebtoken::jwk::JwkSet;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Proxies;
-use crate::limits::{PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
+use crate::limits::{JWKS_REFETCH, PROVIDER_KEYS_FRESH, PROVIDER_PATIENCE, PROVIDER_RETRY};
 use crate::web;
 
 /// How often it is looked whether keys are to be asked for.
@@ -35,6 +36,7 @@ pub(super) struct KeySets {
 
 #[derive(Debug)]
 struct Kept {
+    fetched: Instant,
     due: Instant,
     /// As JSON; the last that there was.
     text: Option<String>,
@@ -59,41 +61,49 @@ impl KeySets {
         urls.filter_map(|url| Some((url.to_owned(), kept.get(url)?.text.clone()?))).collect()
     }
 
+    /// Fetches these sets again soon: a proxy has seen a token that they do not verify.
+    pub(super) fn mark_stale(&self, urls: &[String]) {
+        for url in urls {
+            if let Some(known) = self.kept.lock().get_mut(url) {
+                known.due = known.due.min(known.fetched + JWKS_REFETCH);
+            }
+        }
+    }
+
     /// Asks for those that are due.
     async fn refresh(&self, wanted: BTreeSet<String>) {
         self.kept.lock().retain(|url, _| wanted.contains(url));
-        for url in wanted {
-            if self.kept.lock().get(&url).is_some_and(|kept| kept.due > Instant::now()) {
-                continue;
+        join_all(wanted.into_iter().map(|url| self.refresh_one(url))).await;
+    }
+
+    async fn refresh_one(&self, url: String) {
+        if self.kept.lock().get(&url).is_some_and(|kept| kept.due > Instant::now()) {
+            return;
+        }
+        let asked = timeout(PROVIDER_PATIENCE, self.fetch(&url)).await;
+        let asked = asked.unwrap_or_else(|_| Err(format!("no response in {PROVIDER_PATIENCE:?}")));
+        let now = Instant::now();
+        let mut kept = self.kept.lock();
+        let known =
+            kept.entry(url.clone()).or_insert(Kept { fetched: now, due: now, text: None, told: None });
+        known.fetched = now;
+        match asked {
+            Ok(text) => {
+                known.due = now + PROVIDER_KEYS_FRESH;
+                if known.text.as_ref() != Some(&text) {
+                    known.text = Some(text);
+                    self.version.send_modify(|version| *version += 1);
+                }
             }
-            let asked = timeout(PROVIDER_PATIENCE, self.fetch(&url)).await;
-            let asked = asked.unwrap_or_else(|_| Err(format!("no answer in {PROVIDER_PATIENCE:?}")));
-            let now = Instant::now();
-            let mut kept = self.kept.lock();
-            let known = kept.entry(url.clone()).or_insert(Kept { due: now, text: None, told: None });
-            match asked {
-                Ok(text) => {
-                    known.due = now + PROVIDER_KEYS_FRESH;
-                    if known.text.as_ref() != Some(&text) {
-                        known.text = Some(text);
-                        self.version.send_modify(|version| *version += 1);
-                    }
+            // Those of before may still be good.
+            Err(reason) => {
+                known.due = now + PROVIDER_RETRY;
+                if known.told.is_some_and(|told| now - told < TELLING) {
+                    return;
                 }
-                // Those of before may still be good.
-                Err(reason) => {
-                    known.due = now + PROVIDER_RETRY;
-                    if known.told.is_some_and(|told| now - told < TELLING) {
-                        continue;
-                    }
-                    known.told = Some(now);
-                    let has_some = known.text.is_some();
-                    tracing::warn!(
-                        url,
-                        reason,
-                        has_some,
-                        "keys for tokens of clients cannot be had; trying again"
-                    );
-                }
+                known.told = Some(now);
+                let has_some = known.text.is_some();
+                tracing::warn!(url, reason, has_some, "cannot fetch the JWKS of a load balancer; retrying");
             }
         }
     }
@@ -102,14 +112,13 @@ impl KeySets {
         let (status, body) =
             web::ask(&self.web, url, None).await.map_err(|error| chain(&error).to_string())?;
         if !status.is_success() {
-            return Err(format!("the answer is {status}"));
+            return Err(format!("the response status is {status}"));
         }
-        let keys: JwkSet =
-            serde_json::from_slice(&body).map_err(|error| format!("they cannot be read: {error}"))?;
-        if keys.keys.len() > KEYS {
-            return Err(format!("there are {} keys, and {KEYS} are allowed", keys.keys.len()));
+        let keys = KeySet::parse(&body).map_err(|error| format!("the response is not a JWKS: {error}"))?;
+        if keys.count() > KEYS {
+            return Err(format!("it has {} signature keys, and the limit is {KEYS}", keys.count()));
         }
-        serde_json::to_string(&keys).map_err(|error| error.to_string())
+        Ok(keys.to_json())
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::io::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 
 use super::{GET, GROUP, Server, connect, send, start_with, unchecked, until};
 use crate::connection::{Connection, Spawner};
@@ -46,8 +44,7 @@ fn server() -> Server {
         });
         stream.set_nonblocking(true).unwrap();
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let acceptor = TlsAcceptor::from(Arc::clone(&secure.config));
-            let stream = acceptor.accept(TcpStream::from_std(stream).unwrap()).await.unwrap();
+            let (stream, _) = secure.accept(TcpStream::from_std(stream).unwrap()).await.unwrap();
             let mut builder = hyper::server::conn::http2::Builder::new(Spawner(Shutdown::new()));
             let _ = builder.max_concurrent_streams(2).serve_connection(TokioIo::new(stream), service).await;
         });

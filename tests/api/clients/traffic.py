@@ -316,11 +316,12 @@ for name in ("key", "other"):
     openssl("genrsa", "-out", f"{folder.name}/{name}", "2048")
 modulus = bytes.fromhex(openssl("rsa", "-in", f"{folder.name}/key", "-noout", "-modulus").decode().strip().partition("=")[2])
 KEYS = {"keys": [{"kty": "RSA", "kid": "1", "alg": "RS256", "use": "sig", "n": encoded(modulus).decode(), "e": "AQAB"}]}
+KEYS["keys"].append({"kty": "OKP", "crv": "X25519", "use": "enc", "x": "A" * 43})
 
 
-def token(key="key", **claims):
+def token(key="key", kid="1", **claims):
     said = {"iss": "https://issuer.example", "exp": int(time.time()) + 300, "scope": "read write", **claims}
-    text = encoded(json.dumps({"alg": "RS256", "kid": "1"}).encode()) + b"." + encoded(json.dumps(said).encode())
+    text = encoded(json.dumps({"alg": "RS256", "kid": kid, "ver": 1}).encode()) + b"." + encoded(json.dumps(said).encode())
     return (text + b"." + encoded(openssl("dgst", "-sha256", "-sign", f"{folder.name}/{key}", input=text))).decode()
 
 
@@ -347,10 +348,40 @@ wrong = [None, "a.b.c", token("other"), token(exp=int(time.time()) - 300), token
 assert [ask_guarded(said) for said in wrong] == [401] * len(wrong), [ask_guarded(said) for said in wrong]
 assert ask_secretly().endswith(f" /x shop.example:{TLS_PORT}"), ask_secretly()
 
+# The provider rotates its key.
+modulus = bytes.fromhex(openssl("rsa", "-in", f"{folder.name}/other", "-noout", "-modulus").decode().strip().partition("=")[2])
+KEYS["keys"][0].update(kid="2", n=encoded(modulus).decode())
+rotated = token("other", kid="2")
+until(lambda: ask_guarded(rotated) == 200)
+assert ask_guarded(token()) == 401
+
+# Of two certificates for a name, a client gets the ECDSA one if it supports that.
+by_kind, extra = {}, []
+for kind, options in {"RSA": ["rsa:2048"], "ECDSA": ["ec", "-pkeyopt", "ec_paramgen_curve:P-521"]}.items():
+    pem = openssl("req", "-x509", "-nodes", "-subj", "/CN=two.example", "-addext", "subjectAltName=DNS:two.example", "-keyout", f"{folder.name}/{kind}", "-newkey", *options)
+    by_kind[kind] = ssl.PEM_cert_to_DER_cert(pem.decode())
+    extra.append(acm.import_certificate(Certificate=pem, PrivateKey=openssl("pkey", "-in", f"{folder.name}/{kind}"))["CertificateArn"])
+    elb.add_listener_certificates(ListenerArn=made["ListenerArn"], Certificates=[{"CertificateArn": extra[-1]}])
+
+
+def served(version, ciphers="DEFAULT"):
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname, client.verify_mode, client.maximum_version = False, ssl.CERT_NONE, version
+    client.set_ciphers(ciphers)
+    client.set_alpn_protocols(["http/1.0"])
+    with client.wrap_socket(socket.create_connection(("127.0.0.1", TLS_PORT), timeout=10), server_hostname="two.example") as sock:
+        return sock.getpeercert(True)
+
+
+until(lambda: served(ssl.TLSVersion.TLSv1_3) == by_kind["ECDSA"])
+assert served(ssl.TLSVersion.TLSv1_2) == by_kind["ECDSA"]
+assert served(ssl.TLSVersion.TLSv1_2, "aRSA") == by_kind["RSA"]
+
 # A client that knows every rule of HTTP/2, and breaks them.
 strict = subprocess.run([os.environ["H2SPEC"], "-t", "-k", "-h", "127.0.0.1", "-p", str(TLS_PORT)], capture_output=True, text=True)
 assert strict.returncode == 0, strict.stdout[-3000:]
 elb.delete_load_balancer(LoadBalancerArn=lb)
-acm.delete_certificate(CertificateArn=certificate)
+for arn in (certificate, *extra):
+    acm.delete_certificate(CertificateArn=arn)
 for arn in (webs, apis, secrets):
     elb.delete_target_group(TargetGroupArn=arn)

@@ -3,12 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_model::error::{ApiError, Exception};
+use berth_process::signing_key::certified;
 use berth_proto::acm::v1 as pb;
 use prost_types::Timestamp;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::CertifiedKey;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
@@ -49,8 +48,16 @@ pub(crate) fn fit(body_pem: String, chain_pem: String, key_pem: String) -> Resul
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
         .map_err(|error| invalid(format!("The private key must be PEM without a passphrase: {error}.")))?;
     let all = std::iter::once(body.clone()).chain(chain).collect();
-    CertifiedKey::from_der(all, key, &default_provider())
-        .map_err(|error| invalid(format!("The private key cannot be used with the certificate: {error}.")))?;
+    certified(all, &key).map_err(|error| {
+        let reason = match error {
+            rustls::Error::InconsistentKeys(_) => "it belongs to another certificate".to_owned(),
+            rustls::Error::General(_) => {
+                "use RSA with 2048 to 4096 bits, or ECDSA on P-256, P-384 or P-521".to_owned()
+            }
+            other => other.to_string(),
+        };
+        invalid(format!("The private key cannot be used with the certificate: {reason}."))
+    })?;
     let (_, certificate) = X509Certificate::from_der(&body)
         .map_err(|error| invalid(format!("The certificate cannot be read: {error}.")))?;
     Ok(Read { spec: detail(&certificate), body_pem, chain_pem, key_pem })

@@ -1,0 +1,15 @@
+//! Any token on the first line, and any key set after it.
+#![no_main]
+
+use berth_process::jwt::{KeySet, Token};
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|text: &str| {
+    let (token, document) = text.split_once('\n').unwrap_or((text, text));
+    let keys = KeySet::parse(document.as_bytes()).unwrap_or_default();
+    let again = KeySet::parse(keys.to_json().as_bytes()).expect("its own output parses");
+    assert_eq!(again.to_json(), keys.to_json());
+    if let Some(token) = Token::parse(token) {
+        assert!(keys.verify(&token).is_none() || keys.has_key_for(&token));
+    }
+});

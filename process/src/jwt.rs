@@ -1,0 +1,190 @@
+//! JSON web tokens and key sets of other issuers. Keys and fields that Berth does not understand are ignored (RFC 7517, section 5, and
+//! RFC 7515, section 4), whereas the parsers of `jsonwebtoken` reject the whole document. Callers check the algorithm and the claims.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, DecodingKey};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+/// The RSA and elliptic curve signature keys of a JWKS.
+#[derive(Default)]
+pub struct KeySet(Vec<(Value, DecodingKey)>);
+
+/// A token whose signature has not been verified.
+pub struct Token<'a> {
+    /// `alg` of the header.
+    pub algorithm: Algorithm,
+    /// `kid` of the header.
+    pub key_id: Option<String>,
+    signed: &'a str,
+    signature: &'a str,
+    claims: Map<String, Value>,
+}
+
+/// A time claim in whole seconds. It may have a fraction (RFC 7519, section 2).
+pub fn seconds(claim: &Value) -> Option<i64> {
+    claim.as_f64().map(|seconds| seconds as i64)
+}
+
+// === impl KeySet ===
+
+impl KeySet {
+    /// Fails only if the document is not JSON or has no list of keys.
+    pub fn parse(document: &[u8]) -> Result<Self, serde_json::Error> {
+        #[derive(Deserialize)]
+        struct Jwks {
+            keys: Vec<Value>,
+        }
+        let Jwks { keys } = serde_json::from_slice(document)?;
+        Ok(Self(keys.iter().filter_map(signature_key).collect()))
+    }
+
+    /// The number of usable keys.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// A JWKS with only the keys and fields that are used.
+    pub fn to_json(&self) -> String {
+        json!({ "keys": self.0.iter().map(|(fields, _)| fields).collect::<Vec<_>>() }).to_string()
+    }
+
+    /// Whether any key could have signed the token, judging by its `kid`.
+    pub fn has_key_for(&self, token: &Token<'_>) -> bool {
+        self.candidates(token).next().is_some()
+    }
+
+    /// The token's claims, if one of these keys signed it.
+    pub fn verify<'t>(&self, token: &'t Token<'_>) -> Option<&'t Map<String, Value>> {
+        let is_signer = |key| {
+            jsonwebtoken::crypto::verify(token.signature, token.signed.as_bytes(), key, token.algorithm)
+                .unwrap_or(false)
+        };
+        self.candidates(token).any(is_signer).then_some(&token.claims)
+    }
+
+    fn candidates(&self, token: &Token<'_>) -> impl Iterator<Item = &DecodingKey> {
+        let named =
+            self.0.iter().filter(|(fields, _)| token.key_id.as_ref().is_none_or(|id| fields["kid"] == *id));
+        // A public key must never be used as an HMAC secret.
+        named.map(|(_, key)| key).filter(|key| key.family().algorithms().contains(&token.algorithm))
+    }
+}
+
+impl fmt::Debug for KeySet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("KeySet").field("keys", &self.count()).finish()
+    }
+}
+
+fn signature_key(given: &Value) -> Option<(Value, DecodingKey)> {
+    if given["use"] == "enc" {
+        return None;
+    }
+    // Some providers pad their base64.
+    let number = |name: &str| given[name].as_str().map(|text| text.trim_end_matches('='));
+    let id = given["kid"].as_str();
+    let fields = match given["kty"].as_str()? {
+        "RSA" => json!({ "kty": "RSA", "kid": id, "n": number("n")?, "e": number("e")? }),
+        "EC" => json!({ "kty": "EC", "kid": id, "crv": given["crv"], "x": number("x")?, "y": number("y")? }),
+        _ => return None,
+    };
+    let key = DecodingKey::from_jwk(&serde_json::from_value(fields.clone()).ok()?).ok()?;
+    Some((fields, key))
+}
+
+// === impl Token ===
+
+impl<'a> Token<'a> {
+    /// `None` if it is malformed, or requires an extension with `crit`.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Header {
+            alg: Algorithm,
+            kid: Option<String>,
+            crit: Option<Value>,
+        }
+        let (signed, signature) = text.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let Header { alg, kid, crit: None } = decode(header)? else { return None };
+        Some(Self { algorithm: alg, key_id: kid, signed, signature, claims: decode(claims)? })
+    }
+}
+
+fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use jsonwebtoken::EncodingKey;
+    use jsonwebtoken::jwk::{Jwk, JwkSet};
+
+    use super::*;
+    use crate::entropy::Entropy;
+
+    /// A key, and a set that has it among keys that cannot be used.
+    fn provider() -> (rcgen::KeyPair, KeySet) {
+        let pair = rcgen::KeyPair::generate().unwrap();
+        let key = EncodingKey::from_ec_der(&pair.serialize_der());
+        let mut own = json!(Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap());
+        (own["kid"], own["x5c"]) = (json!("a"), json!(7));
+        let document = json!({ "keys": [
+            { "kty": "OKP", "crv": "X25519", "x": "AA" },
+            { "kty": "EC", "crv": "secp256k1", "x": "AA", "y": "AA" },
+            { "kty": "RSA", "use": "enc", "n": "AQAB", "e": "AQAB" },
+            { "kty": "oct", "k": "AA" },
+            null,
+            own,
+        ]});
+        (pair, KeySet::parse(document.to_string().as_bytes()).unwrap())
+    }
+
+    fn sign(header: &Value, pair: &rcgen::KeyPair) -> String {
+        let signed =
+            [header, &json!({ "sub": "me" })].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let (key, algorithm) = match header["alg"].as_str() {
+            Some("HS256") => (EncodingKey::from_secret(pair.public_key_raw()), Algorithm::HS256),
+            _ => (EncodingKey::from_ec_der(&pair.serialize_der()), Algorithm::ES256),
+        };
+        format!("{signed}.{}", jsonwebtoken::crypto::sign(signed.as_bytes(), &key, algorithm).unwrap())
+    }
+
+    fn is_valid(text: &str, keys: &KeySet) -> bool {
+        Token::parse(text).is_some_and(|token| keys.verify(&token).is_some())
+    }
+
+    #[test]
+    fn unknown_keys_and_fields_are_ignored_unless_they_are_critical() {
+        let (pair, keys) = provider();
+        let for_older_proxies: JwkSet = serde_json::from_str(&keys.to_json()).unwrap();
+        assert_eq!(for_older_proxies.keys.len(), 1);
+        let rows = [
+            (json!({ "alg": "ES256", "kid": "a", "ver": 1, "jwk": { "kty": "new" } }), true),
+            (json!({ "alg": "ES256" }), true),
+            (json!({ "alg": "ES256", "kid": "b" }), false),
+            (json!({ "alg": "ES256", "crit": ["ver"], "ver": 1 }), false),
+            (json!({ "alg": "HS256" }), false),
+            (json!({ "alg": "none" }), false),
+        ];
+        for (header, expected) in rows {
+            assert_eq!(is_valid(&sign(&header, &pair), &keys), expected, "{header}");
+        }
+        assert_eq!([json!(12.5), json!("12")].map(|claim| seconds(&claim)), [Some(12), None]);
+    }
+
+    #[test]
+    fn no_altered_token_is_valid() {
+        let ((pair, keys), entropy) = (provider(), Entropy::seeded(1));
+        let token = sign(&json!({ "alg": "ES256" }), &pair);
+        for _ in 0..40 {
+            let mut bytes = token.clone().into_bytes();
+            bytes[entropy.below(token.len() as u64) as usize] ^= 1 << entropy.below(7);
+            assert!(!is_valid(str::from_utf8(&bytes).unwrap(), &keys), "{bytes:?}");
+        }
+    }
+}

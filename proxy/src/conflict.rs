@@ -1,0 +1,102 @@
+//! Which host keeps a virtual IP when two claim it.
+//!
+//! A proxy without a controller session yields to any claim. Between proxies with sessions the later revision wins, because the other's
+//! controller may be cut off without knowing it. Other claims are answered, at a limited rate so that two hosts cannot flood the link.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The shortest time between two answers to claims of one address.
+const DEFEND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a winning claim counts. Its sender repeats it every 10 s.
+const CLAIM_LIFETIME: Duration = Duration::from_secs(15);
+
+/// The addresses that a controller has assigned to this proxy, at a revision of the state. Older controllers send revision 0.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Assignment {
+    pub(crate) addresses: BTreeSet<Ipv4Addr>,
+    pub(crate) revision: u64,
+}
+
+/// What to do about another host's claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reaction {
+    Yield,
+    Defend,
+    Ignore,
+}
+
+/// See the module. In its methods `own` is the revision of this proxy's assignment, or `None` without a session.
+#[derive(Debug, Default)]
+pub(crate) struct Conflicts {
+    /// The revision and time of the winning claim.
+    lost: BTreeMap<Ipv4Addr, (u64, Instant)>,
+    defended: BTreeMap<Ipv4Addr, Instant>,
+}
+
+// === impl Conflicts ===
+
+impl Conflicts {
+    pub(crate) fn react(&mut self, address: Ipv4Addr, own: Option<u64>, claimed: u64) -> Reaction {
+        if own.is_none_or(|own| own > 0 && claimed > own) {
+            let earlier = self.lost.insert(address, (claimed, Instant::now()));
+            return if earlier.is_some() { Reaction::Ignore } else { Reaction::Yield };
+        }
+        if self.is_lost(address)
+            || self.defended.get(&address).is_some_and(|at| at.elapsed() < DEFEND_INTERVAL)
+        {
+            return Reaction::Ignore;
+        }
+        self.defended.insert(address, Instant::now());
+        Reaction::Defend
+    }
+
+    /// Forgets the claims that have expired or that a later assignment overrides.
+    pub(crate) fn expire(&mut self, own: Option<u64>) {
+        let Some(own) = own else { return };
+        self.lost.retain(|_, (claimed, at)| own > 0 && *claimed > own && at.elapsed() < CLAIM_LIFETIME);
+    }
+
+    pub(crate) fn is_lost(&self, address: Ipv4Addr) -> bool {
+        self.lost.contains_key(&address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Reaction::{Defend, Ignore, Yield};
+    use tokio::time::advance;
+
+    use super::*;
+
+    const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_is_defended_once_a_second() {
+        let mut conflicts = Conflicts::default();
+        for _ in 0..2 {
+            assert_eq!(
+                [0, 4, 0].map(|claimed| conflicts.react(ADDRESS, Some(5), claimed)),
+                [Defend, Ignore, Ignore]
+            );
+            advance(DEFEND_INTERVAL).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_later_assignment_wins_while_its_holder_is_heard() {
+        let rows = [(Some(5), 1, true), (Some(10), 1, false), (Some(5), 15, false), (None, 600, true)];
+        for (own, seconds, is_lost) in rows {
+            let mut conflicts = Conflicts::default();
+            assert_eq!([9, 0].map(|claimed| conflicts.react(ADDRESS, Some(5), claimed)), [Yield, Ignore]);
+            advance(Duration::from_secs(seconds)).await;
+            conflicts.expire(own);
+            assert_eq!(conflicts.is_lost(ADDRESS), is_lost, "{own:?} after {seconds} s");
+        }
+        assert_eq!(Conflicts::default().react(ADDRESS, None, 0), Yield);
+    }
+}
