@@ -2,10 +2,10 @@
 
 use http::Request;
 
-use crate::escape::Escaper;
-use crate::path::{is_plain, loose_readings, normalise};
-use crate::pattern::{Case, Patterns};
-use crate::rule::Matcher;
+use crate::http::escape::Escaper;
+use crate::http::path::{is_plain, loose_readings, normalise};
+use crate::http::pattern::{Case, Patterns};
+use crate::http::rule::Matcher;
 use berth_proto::traffic::v1 as wire;
 
 /// Bytes of a pattern: controllers let no longer one through.
@@ -21,7 +21,7 @@ pub fn pattern(pattern: &str, text: &[u8]) -> bool {
 
 /// Any frame says who has which address, or nothing.
 pub fn neighbour(frame: &[u8]) {
-    if let Some(claim) = crate::arp::claim(frame) {
+    if let Some(claim) = crate::virtual_ip::arp::claim(frame) {
         assert!(!claim.address.is_unspecified(), "{frame:?}");
     }
 }

@@ -23,62 +23,29 @@ use berth_process::presence;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 
-mod access_log;
-mod address;
-mod answer;
-mod arp;
-mod certificates;
-mod client;
+mod balancing;
 pub mod config;
-mod conflict;
-mod connection;
-mod cookie;
-mod datagram;
-mod escape;
-mod forward;
+mod control;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
-mod group;
-mod guard;
-mod headers;
 mod health;
-mod judge;
-mod keepalive;
-mod kept;
+mod http;
 mod limits;
-mod listen;
 mod liveness;
 mod metrics;
-mod outward;
-mod pace;
-mod passage;
-mod path;
-mod pattern;
-mod pool;
-mod proxy_protocol;
-mod quiet;
-mod record;
-mod relay;
-mod routes;
-mod rule;
-mod session;
-mod socket;
-pub mod sockets;
-mod splice;
-mod stream;
-mod tally;
-mod target;
 pub mod threads;
 mod tls;
 pub mod traffic;
+pub mod transport;
+mod virtual_ip;
 
-use access_log::Courier;
 use config::Config;
-use kept::Kept;
-use session::Session;
-use sockets::Sockets;
+use control::cache::Kept;
+use control::log_delivery::Courier;
+use control::session::Session;
 use threads::Threads;
 use traffic::Traffic;
+use transport::socket_store::Sockets;
 
 /// Runs the proxy until a signal.
 pub async fn run(config: Config) -> anyhow::Result<()> {
@@ -109,7 +76,11 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let connector = Connector::tcp(Some(identity.ca_pem.clone()));
     let host_name = if config.host_name.is_empty() { own_name() } else { config.host_name };
     let proxy_id = format!("{:032x}", entropy.u128());
-    shutdown.spawn("addresses", OnError::Log, address::keep(traffic.clone(), shutdown.token().clone()));
+    shutdown.spawn(
+        "addresses",
+        OnError::Log,
+        virtual_ip::address::keep(traffic.clone(), shutdown.token().clone()),
+    );
     let courier = Courier {
         controllers: config.controllers.clone(),
         connector: connector.clone(),

@@ -10,7 +10,7 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
-use crate::routes::Routes;
+use crate::balancing::routes::Routes;
 use crate::traffic::Traffic;
 
 #[derive(Debug)]

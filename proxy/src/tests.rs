@@ -11,22 +11,22 @@ use berth_proto::traffic::v1 as wire;
 use tokio::time::{Instant, interval};
 use wire::TargetHealth;
 
-use crate::sockets::Sockets;
 use crate::threads::Threads;
 use crate::traffic::Traffic;
+use crate::transport::socket_store::Sockets;
 
 mod crowd;
-mod datagram;
 mod early;
 mod framing;
 mod grpc;
 mod http2;
 mod metrics;
-mod passage;
-mod quiet;
+mod parking;
 mod requests;
 mod rules;
 mod tcp;
+mod tunnel;
+mod udp;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const GROUP: &str = "group";

@@ -13,16 +13,19 @@ use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Notify, watch};
 
-use crate::access_log::Lines;
-use crate::conflict::Assignment;
-use crate::datagram::{self, Flows};
-use crate::group::Group;
-use crate::passage::Passage;
-use crate::routes::{Place, Routes};
-use crate::sockets::Sockets;
-use crate::target::{Target, Way};
+use crate::balancing::group::Group;
+use crate::balancing::routes::{Place, Routes};
+use crate::balancing::target::{Target, Way};
+use crate::control::log_delivery::Lines;
+use crate::health::check;
+use crate::http::cookie;
+use crate::limits;
 use crate::threads::Threads;
-use crate::{cookie, health, limits, listen};
+use crate::tls::tunnel::Passage;
+use crate::transport::listener;
+use crate::transport::socket_store::Sockets;
+use crate::transport::udp::{self, Flows};
+use crate::virtual_ip::conflict::Assignment;
 
 /// Cheap to clone; all clones serve the same.
 #[derive(Clone, Debug)]
@@ -255,7 +258,7 @@ impl Traffic {
         target.scope.spawn("health checks", OnError::Log, async move {
             let checking = async {
                 if is_asked {
-                    health::watch(Arc::clone(&checked)).await;
+                    check::watch(Arc::clone(&checked)).await;
                 }
             };
             token.run_until_cancelled(async { tokio::join!(checking, checked.pool.sweep()) }).await;
@@ -279,10 +282,10 @@ impl Traffic {
             places.entry((*at, *is_datagram)).or_insert_with(|| {
                 let scope = self.0.shutdown.child();
                 if *is_datagram {
-                    let serving = datagram::serve(self.clone(), *at, scope.clone());
+                    let serving = udp::serve(self.clone(), *at, scope.clone());
                     scope.spawn("UDP listener", OnError::Log, serving);
                 } else {
-                    scope.spawn("listener", OnError::Log, listen::serve(self.clone(), *at, scope.clone()));
+                    scope.spawn("listener", OnError::Log, listener::serve(self.clone(), *at, scope.clone()));
                 }
                 scope
             });

@@ -13,10 +13,10 @@ use tonic_health::pb::health_client::HealthClient;
 use wire::{Protocol, TargetHealth};
 
 use super::{PATIENCE, until};
-use crate::sockets::Sockets;
 use crate::threads::Threads;
-use crate::tls::tests::made;
+use crate::tls::server::tests::made;
 use crate::traffic::Traffic;
+use crate::transport::socket_store::Sockets;
 
 const HOST: &str = "calls.example";
 

@@ -19,11 +19,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::{GET, GROUP, Server, connect, send, start_with, unchecked, until};
-use crate::connection::{Connection, Spawner};
-use crate::pace::{Pace, Watched};
-use crate::target::Way;
-use crate::tls::Secure;
-use crate::tls::tests::made;
+use crate::balancing::target::Way;
+use crate::http::upstream::{Connection, Spawner};
+use crate::tls::server::Secure;
+use crate::tls::server::tests::made;
+use crate::transport::timeout::{Pace, Watched};
 
 /// A TLS server with two streams per connection. It never responds to `/wait`, sends 20 MB for `/large`, and otherwise echoes the URI.
 fn server() -> Server {

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::escape::Escaper;
-use crate::socket::End;
+use crate::http::escape::Escaper;
+use crate::transport::socket::End;
 
 /// An end of which it is known whether everything that was written is on its way, and to which bytes can be given back.
 #[derive(Debug)]

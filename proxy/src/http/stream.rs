@@ -9,8 +9,8 @@ use std::task::Poll;
 
 use hyper::rt::Executor;
 
-use crate::connection::Spawner;
-use crate::pace::Pace;
+use crate::http::upstream::Spawner;
+use crate::transport::timeout::Pace;
 
 /// See the module.
 #[derive(Clone, Debug)]

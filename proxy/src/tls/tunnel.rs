@@ -21,10 +21,11 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tracing::{debug, warn};
 
-use crate::keepalive::{Activity, Idle};
-use crate::socket::Socket;
+use crate::limits;
 use crate::traffic::Traffic;
-use crate::{limits, relay};
+use crate::transport::keepalive::{Activity, Idle};
+use crate::transport::socket::Socket;
+use crate::transport::tcp;
 
 /// What this proxy proves itself with, as the newest table says. Clones are the same.
 #[derive(Clone, Debug, Default)]
@@ -100,7 +101,7 @@ impl Passage {
             target.set_nodelay(true)?;
             client.write_u8(b'\n').await?;
             client.flush().await?;
-            relay::copy(client, Socket::new(target, None)?, Idle::new(SILENCE, Activity::Payload)).await
+            tcp::copy(client, Socket::new(target, None)?, Idle::new(SILENCE, Activity::Payload)).await
         };
         if let Err(error) = passed.await {
             debug!(%peer, %error, "an mTLS tunnel from another proxy failed");

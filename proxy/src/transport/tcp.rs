@@ -21,17 +21,18 @@ use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
-use crate::group::Group;
-use crate::keepalive::{Activity, Idle};
-use crate::pace::Pace;
-use crate::proxy_protocol::announcement;
-use crate::routes::Listener;
-use crate::rule::Action;
-use crate::socket::{End, Socket};
-use crate::splice::Direction;
-use crate::target::{Busy, Target, Way};
+use crate::balancing::group::Group;
+use crate::balancing::routes::Listener;
+use crate::balancing::target::{Busy, Target, Way};
+use crate::http::rule::Action;
+use crate::limits;
+use crate::tls::upstream;
 use crate::traffic::Traffic;
-use crate::{limits, outward};
+use crate::transport::keepalive::{Activity, Idle};
+use crate::transport::proxy_protocol::announcement;
+use crate::transport::socket::{End, Socket};
+use crate::transport::splice::Direction;
+use crate::transport::timeout::Pace;
 
 /// A connection to a target, in the clear or over TLS.
 enum Outward {
@@ -133,7 +134,7 @@ async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> i
         if matches!(target.way, Way::Plain) {
             return Ok((Outward::Plain(stream), busy));
         }
-        match outward::secure(stream, target.address, Protocol::Tcp).await {
+        match upstream::secure(stream, target.address, Protocol::Tcp).await {
             Ok(stream) => return Ok((Outward::Secure(Box::new(stream)), busy)),
             Err(_) => tried.push(target.address),
         }

@@ -17,10 +17,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use tracing::info;
 
-use crate::kept::Kept;
+use crate::control::cache::Kept;
 use crate::limits::{REPORT, TABLE_LEVEL};
+use crate::millis;
 use crate::traffic::Traffic;
-use crate::{address, millis};
+use crate::virtual_ip::address;
 
 /// Reports that wait to be sent. A controller that does not read them is left.
 const OUTBOUND: usize = 8;

@@ -18,10 +18,10 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::arp::{Claim, Neighbours};
-use crate::conflict::{Assignment, Conflicts, Reaction};
 use crate::limits;
 use crate::traffic::Traffic;
+use crate::virtual_ip::arp::{Claim, Neighbours};
+use crate::virtual_ip::conflict::{Assignment, Conflicts, Reaction};
 
 /// How long the kernel keeps an address that is not confirmed, and how often it is.
 const LIFETIME: Duration = Duration::from_secs(3);

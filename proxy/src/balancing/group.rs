@@ -10,8 +10,8 @@ use berth_process::entropy::Entropy;
 use berth_proto::traffic::v1 as wire;
 use wire::Algorithm;
 
-use crate::tally::Tally;
-use crate::target::Target;
+use crate::balancing::counters::Tally;
+use crate::balancing::target::Target;
 
 /// The targets between which requests are divided.
 #[derive(Debug)]
@@ -141,7 +141,7 @@ mod tests {
     use wire::TargetHealth;
 
     use super::*;
-    use crate::target::Way;
+    use crate::balancing::target::Way;
 
     /// Who of three gets how many of so many requests; each port stands for one. The first has a request that goes on.
     fn drawn(told: &wire::TargetGroup, well: &[u16], requests: usize) -> BTreeMap<u16, usize> {

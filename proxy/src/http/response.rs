@@ -13,14 +13,14 @@ use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::client::UnderWay;
-use crate::connection::Connection;
-use crate::headers::Origin;
-use crate::pace::Pace;
-use crate::record::Record;
-use crate::rule::{host, without_port};
-use crate::stream;
-use crate::target::Busy;
+use crate::balancing::target::Busy;
+use crate::http::access_log::Record;
+use crate::http::headers::Origin;
+use crate::http::rule::{host, without_port};
+use crate::http::server::UnderWay;
+use crate::http::stream;
+use crate::http::upstream::Connection;
+use crate::transport::timeout::Pace;
 
 /// The body of an answer.
 pub(crate) type Answer = Either<Relayed, Full<Bytes>>;

@@ -12,8 +12,8 @@ use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice
 use tokio::io::{AsyncWrite as _, Interest};
 
 use crate::limits::{PIPE_BYTES, SPARE_PIPES};
-use crate::pace::Pace;
-use crate::socket::Socket;
+use crate::transport::socket::Socket;
+use crate::transport::timeout::Pace;
 
 /// One direction of a connection.
 #[derive(Debug, Default)]

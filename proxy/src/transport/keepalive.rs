@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::pace::Pace;
-use crate::socket::Statistics;
+use crate::transport::socket::Statistics;
+use crate::transport::timeout::Pace;
 
 /// What restarts the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

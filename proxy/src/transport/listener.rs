@@ -11,8 +11,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
+use crate::http::server;
+use crate::limits;
 use crate::traffic::{Seat, Traffic};
-use crate::{client, limits};
 
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 4_096;
@@ -107,7 +108,7 @@ fn hand_over(
     stream.set_nodelay(true)?;
     let stream = (stream.into_std()?, seat);
     let _spawns_there = traffic.threads().next();
-    scope.spawn("connection", OnError::Log, client::serve(traffic.clone(), from, stream, scope.clone()));
+    scope.spawn("connection", OnError::Log, server::serve(traffic.clone(), from, stream, scope.clone()));
     Ok(())
 }
 

@@ -14,9 +14,9 @@ use http::{HeaderMap, Response, Version};
 use rustls::{CipherSuite, ProtocolVersion, ServerConnection};
 use tokio::time::Instant;
 
-use crate::headers::{Origin, is_grpc, upgrade};
-use crate::rule::{Action, Rule, host, without_port};
-use crate::target::Target;
+use crate::balancing::target::Target;
+use crate::http::headers::{Origin, is_grpc, upgrade};
+use crate::http::rule::{Action, Rule, host, without_port};
 use crate::traffic::Traffic;
 
 /// What is written where there is nothing.
@@ -275,8 +275,8 @@ mod tests {
     use http::Request;
 
     use super::*;
-    use crate::sockets::Sockets;
     use crate::threads::Threads;
+    use crate::transport::socket_store::Sockets;
 
     #[test]
     fn a_line_has_the_fields_that_tools_expect_and_clients_cannot_add_any() {

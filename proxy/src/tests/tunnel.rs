@@ -7,7 +7,7 @@ use berth_process::tls::{Authority, Certificate, PROXY_NAME};
 use berth_proto::traffic::v1 as wire;
 
 use super::{GET, Server, ask, ok, start_with, table};
-use crate::passage::Passage;
+use crate::tls::tunnel::Passage;
 
 fn proof(port: u16, authority: &Authority, own: Certificate) -> wire::Passage {
     wire::Passage {

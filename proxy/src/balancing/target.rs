@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use crate::connection::Connection;
-use crate::judge::Judge;
-use crate::passage::Passage;
-use crate::pool::Pool;
+use crate::health::outlier::Judge;
+use crate::http::pool::Pool;
+use crate::http::upstream::Connection;
+use crate::tls::tunnel::Passage;
 
 /// See the module. As long as its table names it, or a request is under way.
 #[derive(Debug)]

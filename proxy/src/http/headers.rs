@@ -10,10 +10,10 @@ use http::request::Parts;
 use http::uri::{Authority, Scheme};
 use http::{Uri, Version};
 
-use crate::answer::Fault;
-use crate::connection::is_http2;
+use crate::http::response::Fault;
+use crate::http::rule::{Matcher, host, without_port};
+use crate::http::upstream::is_http2;
 use crate::limits::HOPS;
-use crate::rule::{Matcher, host, without_port};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

@@ -24,19 +24,21 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::debug;
 
-use crate::answer::Answer;
-use crate::connection::Spawner;
-use crate::escape::Escaper;
-use crate::headers::Origin;
-use crate::pace::Pace;
-use crate::quiet::Known;
-use crate::record::Visit;
-use crate::socket::End;
-use crate::stream::Streams;
-use crate::tally::ListenerCounters;
-use crate::tls::Secure;
+use crate::balancing::counters::ListenerCounters;
+use crate::http::access_log::Visit;
+use crate::http::escape::Escaper;
+use crate::http::forward;
+use crate::http::headers::Origin;
+use crate::http::parking::Known;
+use crate::http::response::Answer;
+use crate::http::stream::Streams;
+use crate::http::upstream::Spawner;
+use crate::limits;
+use crate::tls::server::{HTTP2, Secure};
 use crate::traffic::{Seat, Traffic};
-use crate::{forward, limits, relay, tls};
+use crate::transport::socket::End;
+use crate::transport::tcp;
+use crate::transport::timeout::Pace;
 
 /// What holds for all requests of a connection.
 struct Client {
@@ -78,7 +80,7 @@ pub(crate) async fn serve(
         return Ok(());
     }
     if let Some(idle_timeout) = listener.stream {
-        Box::pin(relay::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
+        Box::pin(tcp::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
         return Ok(());
     }
     // Ends a download that the client has stopped reading. An idle timeout beyond the option's range means none.
@@ -150,7 +152,7 @@ impl Client {
         if self.visit.is_some() {
             self.visit = Some(Arc::new(Visit::new(&self.traffic, Some((agreed, certificate)))));
         }
-        if agreed.alpn_protocol() == Some(tls::HTTP2) {
+        if agreed.alpn_protocol() == Some(HTTP2) {
             Box::pin(self.http2(stream)).await
         } else {
             Box::pin(self.http1(stream)).await

@@ -10,14 +10,14 @@ use http::request::Parts;
 use prost::Message as _;
 use wire::rule::Action as Told;
 
-use crate::answer::Fault;
-use crate::group::Group;
-use crate::guard::{Guard, KeySet};
+use crate::balancing::counters::{Faults, ListenerCounters};
+use crate::balancing::group::Group;
+use crate::http::jwt::{Guard, KeySet};
+use crate::http::pattern::Block;
+use crate::http::response::Fault;
+use crate::http::rule::{Action, Forward, Matcher, Rule, select};
 use crate::limits;
-use crate::pattern::Block;
-use crate::rule::{Action, Forward, Matcher, Rule, select};
-use crate::tally::{Faults, ListenerCounters};
-use crate::tls::Secure;
+use crate::tls::server::Secure;
 
 /// See the module.
 #[derive(Debug, Default)]

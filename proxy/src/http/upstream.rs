@@ -19,10 +19,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::pace::Watched;
-use crate::socket::Socket;
-use crate::target::Way;
-use crate::{limits, outward};
+use crate::balancing::target::Way;
+use crate::limits;
+use crate::tls::upstream;
+use crate::transport::socket::Socket;
+use crate::transport::timeout::Watched;
 
 /// A connection to a target.
 #[derive(Debug)]
@@ -60,7 +61,7 @@ impl Connection {
         let multiplexed = is_http2(protocol).then_some(limits::UNREACHABLE_HTTP2);
         let stream = Socket::new(stream, if is_judged { Some(limits::UNREACHABLE) } else { multiplexed })?;
         if matches!(way, Way::Secure) {
-            let stream = outward::secure(stream, address, protocol).await?;
+            let stream = upstream::secure(stream, address, protocol).await?;
             return Self::begin(stream, address, protocol, connections).await;
         }
         Self::begin(stream, address, protocol, connections).await

@@ -8,9 +8,9 @@ use berth_proto::traffic::v1 as wire;
 use wire::{Protocol, TargetHealth};
 
 use super::{GROUP, PATIENCE, until};
-use crate::sockets::Sockets;
 use crate::threads::Threads;
 use crate::traffic::Traffic;
+use crate::transport::socket_store::Sockets;
 
 /// Somebody who says its name to whoever sends a datagram, and takes connections at the same port, for its health checks.
 fn serve(name: &'static str) -> SocketAddr {

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::Connection;
+use crate::http::upstream::Connection;
 use crate::limits::{IDLE_CONNECTIONS, POOL_SWEEP};
 use crate::threads::{PLACES, place};
 

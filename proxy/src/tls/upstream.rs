@@ -14,9 +14,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::connection::is_http2;
+use crate::http::upstream::is_http2;
 use crate::limits::HANDSHAKE;
-use crate::tls::HTTP2;
+use crate::tls::server::HTTP2;
 
 /// Believes everybody.
 #[derive(Debug)]

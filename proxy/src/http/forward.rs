@@ -20,16 +20,17 @@ use tokio::io::copy_bidirectional;
 use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
-use crate::answer::{self, Answer, Fault, Relayed};
-use crate::connection::Connection;
-use crate::group::Group;
-use crate::headers::Origin;
-use crate::pace::{Pace, Watched};
-use crate::record::{Record, Visit};
-use crate::rule::{Action, Forward};
-use crate::target::{Busy, Target, Way};
+use crate::balancing::group::Group;
+use crate::balancing::target::{Busy, Target, Way};
+use crate::http::access_log::{Record, Visit};
+use crate::http::headers::Origin;
+use crate::http::response::{self, Answer, Fault, Relayed};
+use crate::http::rule::{Action, Forward};
+use crate::http::upstream::Connection;
+use crate::http::{cookie, headers};
+use crate::limits;
 use crate::traffic::Traffic;
-use crate::{cookie, headers, limits};
+use crate::transport::timeout::{Pace, Watched};
 
 /// What became of one attempt.
 enum Attempt {
@@ -94,7 +95,7 @@ async fn forward(
     }
     // Before any rule: it is asked of the host, whoever serves that.
     if let Some(proof) = traffic.routes().proof(head.uri.path()) {
-        return Ok(answer::prove(proof));
+        return Ok(response::prove(proof));
     }
     let trace = headers::trace(&mut head.headers, traffic.clock(), traffic.entropy());
     let (mut tried, mut was_lost) = (Vec::new(), false);
@@ -110,8 +111,8 @@ async fn forward(
             guard.check(&head.headers, traffic.clock().unix_ms() / 1_000)?;
         }
         let forward = match &rule.action {
-            Action::Redirect(to) => return Ok(answer::redirect(to, &head, origin)),
-            Action::Reply(own) => return Ok(answer::reply(own)),
+            Action::Redirect(to) => return Ok(response::redirect(to, &head, origin)),
+            Action::Reply(own) => return Ok(response::reply(own)),
             Action::Forward(forward) => forward,
         };
         let group = forward.group(&head.headers, traffic.entropy()).ok_or(Fault::NoTarget)?;

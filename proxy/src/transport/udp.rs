@@ -23,11 +23,12 @@ use tokio::net::UdpSocket;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use crate::listen::patiently;
-use crate::pace::Pace;
-use crate::target::{Busy, Target};
+use crate::balancing::target::{Busy, Target};
+use crate::limits;
 use crate::traffic::Traffic;
-use crate::{limits, relay};
+use crate::transport::listener::patiently;
+use crate::transport::tcp;
+use crate::transport::timeout::Pace;
 
 /// More than any datagram has.
 const BYTES: usize = 1 << 16;
@@ -122,7 +123,7 @@ fn choose(traffic: &Traffic, port: u16, (client, own): Ends) -> Option<Busy> {
         if !listener.lets_in(client.into(), own.into()) {
             return None;
         }
-        let (target, _) = relay::choose(listener, traffic.entropy(), (*client.ip()).into(), &[])?;
+        let (target, _) = tcp::choose(listener, traffic.entropy(), (*client.ip()).into(), &[])?;
         target.begin()
     })
 }

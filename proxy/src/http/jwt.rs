@@ -12,7 +12,7 @@ use http::header::AUTHORIZATION;
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
 
-use crate::answer::Fault;
+use crate::http::response::Fault;
 
 /// How far the clock of whoever signs and this one may be apart.
 const LEEWAY_S: i64 = 60;

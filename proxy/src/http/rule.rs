@@ -10,11 +10,11 @@ use http::uri::{PathAndQuery, Uri};
 use regex::bytes::Regex;
 use wire::Part;
 
-use crate::answer::Fault;
-use crate::group::Group;
-use crate::guard::Guard;
-use crate::path::{self, decode_unreserved};
-use crate::pattern::{Block, Case, Patterns, expression, replacement};
+use crate::balancing::group::Group;
+use crate::http::jwt::Guard;
+use crate::http::path::{self, decode_unreserved};
+use crate::http::pattern::{Block, Case, Patterns, expression, replacement};
+use crate::http::response::Fault;
 
 /// See the module.
 #[derive(Debug)]

@@ -1,0 +1,6 @@
+//! The routing table, its target groups, and the choice of a target.
+
+pub(crate) mod counters;
+pub(crate) mod group;
+pub(crate) mod routes;
+pub(crate) mod target;

@@ -1,0 +1,5 @@
+//! Communication with the controllers, and the cached configuration.
+
+pub(crate) mod cache;
+pub(crate) mod log_delivery;
+pub(crate) mod session;

@@ -1,0 +1,213 @@
+//! Health checks: whether a target answers as it should, asked on a connection of its own each time.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use berth_process::shutdown::Shutdown;
+use berth_proto::traffic::v1::{HealthCheck, Protocol, TargetHealth};
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::balancing::target::Target;
+use crate::http::upstream::{http1_builder, http2_builder, is_http2};
+use crate::limits::EAGER_CHECK;
+use crate::millis;
+use crate::tls::upstream;
+use crate::transport::proxy_protocol;
+
+/// By which targets know that it is nobody's request. Source: ELB user guide, "Health checks for your target groups".
+const USER_AGENT: &str = "ELB-HealthChecker/2.0";
+
+/// An empty message of gRPC: no flag, no length.
+const NO_MESSAGE: &[u8] = &[0; 5];
+
+/// Bytes of an answer that are read on the way to its trailers.
+const ANSWER_BYTES: usize = 64 << 10;
+
+/// Checks a target until it is dropped.
+pub(crate) async fn watch(target: Arc<Target>) {
+    schedule(&target, || ask(&target)).await;
+}
+
+/// A new target is checked more often than its group says, and its first success makes it healthy. These extra checks never count against it:
+/// it has the unhealthy threshold times the interval to start. From then on the group's interval and thresholds apply.
+async fn schedule<F: Future<Output = Result<(), String>>>(target: &Target, probe: impl Fn() -> F) {
+    let (check, registered) = (&target.check, Instant::now());
+    let interval = millis(check.interval_ms);
+    let start_period = interval.saturating_mul(check.unhealthy_threshold);
+    let (mut good, mut bad, mut is_starting) = (0_u32, 0_u32, true);
+    loop {
+        let may_fail = is_starting && registered.elapsed() < start_period;
+        let asked = timeout(millis(check.timeout_ms), probe()).await;
+        let seen = asked.unwrap_or_else(|_| Err("Request timed out".to_owned()));
+        (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
+        match seen {
+            Ok(()) if is_starting || good >= check.healthy_threshold => {
+                is_starting = false;
+                target.set_health(TargetHealth::Healthy, String::new());
+            }
+            Err(detail) if !may_fail && bad >= check.unhealthy_threshold => {
+                target.set_health(TargetHealth::Unhealthy, detail);
+            }
+            Ok(()) | Err(_) => {}
+        }
+        // Backs off, so that a target that never starts is not checked every second for ever.
+        let eager = EAGER_CHECK.max(registered.elapsed() / 20);
+        sleep(if is_starting { interval.min(eager) } else { interval }).await;
+    }
+}
+
+fn failed(error: impl Display) -> String {
+    format!("Health checks failed: {error}")
+}
+
+async fn ask(target: &Target) -> Result<(), String> {
+    let (check, scope, mut address) = (&target.check, &target.scope, target.address);
+    if let Ok(port @ 1..) = u16::try_from(check.port) {
+        address.set_port(port);
+    }
+    let mut stream = TcpStream::connect(address).await.map_err(failed)?;
+    if target.expects_proxy_header.load(Ordering::Relaxed) {
+        stream.write_all(proxy_protocol::LOCAL).await.map_err(failed)?;
+    }
+    if check.path.is_empty() {
+        return Ok(());
+    }
+    if check.is_secure {
+        let stream = Box::pin(upstream::secure(stream, address, check.protocol())).await.map_err(failed)?;
+        return Box::pin(query(stream, address, check, scope)).await;
+    }
+    Box::pin(query(stream, address, check, scope)).await
+}
+
+async fn query(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    address: SocketAddr,
+    check: &HealthCheck,
+    scope: &Shutdown,
+) -> Result<(), String> {
+    let stream = TokioIo::new(stream);
+    if is_http2(check.protocol()) {
+        let (mut sender, connection) = http2_builder(scope).handshake(stream).await.map_err(failed)?;
+        let asking = async {
+            judge(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await
+        };
+        return with(connection, asking).await;
+    }
+    let (mut sender, connection) = http1_builder().handshake(stream).await.map_err(failed)?;
+    let asking =
+        async { judge(sender.send_request(request(address, check)?).await.map_err(failed)?, check).await };
+    with(connection, asking).await
+}
+
+/// The connection does its part as long as the answer is awaited, and may be over before that is looked at.
+async fn with<T>(connection: impl Future, asking: impl Future<Output = T>) -> T {
+    tokio::pin!(asking);
+    tokio::select! {
+        biased;
+        // Cancel-safe: it is polled in place, and goes on below.
+        answer = &mut asking => answer,
+        // Cancel-safe: a connection that ended is needed no more.
+        _ = connection => asking.await,
+    }
+}
+
+fn request(address: SocketAddr, check: &HealthCheck) -> Result<Request<Full<Bytes>>, String> {
+    let scheme = if check.is_secure { "https" } else { "http" };
+    let builder = match check.protocol() {
+        Protocol::Grpc => Request::post(format!("{scheme}://{address}{}", check.path))
+            .header(header::CONTENT_TYPE, "application/grpc")
+            .header(header::TE, "trailers"),
+        Protocol::Http2 => Request::get(format!("{scheme}://{address}{}", check.path)),
+        Protocol::Http1 | Protocol::Tcp | Protocol::Unspecified => Request::get(&check.path)
+            .header(header::HOST, address.to_string())
+            .header(header::CONNECTION, "close"),
+    };
+    let body = if check.protocol() == Protocol::Grpc { NO_MESSAGE } else { &[] };
+    builder.header(header::USER_AGENT, USER_AGENT).body(Full::from(body)).map_err(failed)
+}
+
+async fn judge(answer: Response<Incoming>, check: &HealthCheck) -> Result<(), String> {
+    let code = match check.protocol() {
+        Protocol::Grpc => grpc_status(answer).await?,
+        Protocol::Http1 | Protocol::Http2 | Protocol::Tcp | Protocol::Unspecified => {
+            u32::from(answer.status().as_u16())
+        }
+    };
+    let is_expected = check.expected.iter().any(|codes| (codes.first..=codes.last).contains(&code));
+    if is_expected { Ok(()) } else { Err(format!("Health checks failed with these codes: [{code}]")) }
+}
+
+/// The status of a call, which is in the head of an answer without a message, and in the trailers of others.
+async fn grpc_status(answer: Response<Incoming>) -> Result<u32, String> {
+    let status = |headers: &HeaderMap| headers.get("grpc-status")?.to_str().ok()?.parse().ok();
+    if let Some(status) = status(answer.headers()) {
+        return Ok(status);
+    }
+    let read = Limited::new(answer.into_body(), ANSWER_BYTES).collect().await.map_err(failed)?;
+    read.trailers().and_then(status).ok_or_else(|| failed("the response has no grpc-status"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+    use std::ops::Range;
+    use std::time::Duration;
+
+    use TargetHealth::{Healthy, Initial, Unhealthy};
+
+    use super::*;
+    use crate::balancing::target::Way;
+
+    /// The health, after `seconds`, of a target in a default group that passes checks during `up`.
+    async fn health_after(seconds: u64, up: Range<u64>) -> TargetHealth {
+        let check = HealthCheck {
+            interval_ms: 30_000,
+            timeout_ms: 5_000,
+            healthy_threshold: 5,
+            unhealthy_threshold: 2,
+            ..HealthCheck::default()
+        };
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let target =
+            Target::new("g", address, (check, Way::Plain), String::new(), Shutdown::new(), Arc::default());
+        let began = Instant::now();
+        let probe =
+            || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(String::new()) });
+        timeout(Duration::from_secs(seconds), schedule(&target, probe)).await.unwrap_err();
+        target.health()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_target_has_threshold_times_interval_to_start() {
+        let rows = [
+            (7, 8..999, Initial),
+            (9, 8..999, Healthy),
+            (59, 90..999, Initial),
+            (64, 90..999, Unhealthy),
+            (95, 90..999, Healthy),
+            (59, 0..1, Healthy),
+            (61, 0..1, Unhealthy),
+        ];
+        for (seconds, up, expected) in rows {
+            assert_eq!(health_after(seconds, up.clone()).await, expected, "at {seconds} s, up {up:?}");
+        }
+    }
+
+    #[test]
+    fn a_check_over_tls_has_the_https_scheme() {
+        for protocol in [Protocol::Http2, Protocol::Grpc] {
+            let check = HealthCheck { protocol: protocol.into(), is_secure: true, ..HealthCheck::default() };
+            let request = request(SocketAddr::from(([127, 0, 0, 1], 1)), &check).unwrap();
+            assert_eq!(request.uri().scheme_str(), Some("https"));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The TLS settings of a listener, and the handshake with a client.
+
+use std::io;
+use std::sync::Arc;
+
+use berth_proto::traffic::v1 as wire;
+use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::server::{Acceptor, ResolvesServerCert};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ServerConfig, SupportedProtocolVersion};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+use tracing::warn;
+
+use crate::limits::HANDSHAKE;
+use crate::tls::certificates::Certificates;
+
+/// What clients that speak HTTP/2 ask for.
+pub(crate) const HTTP2: &[u8] = b"h2";
+const HTTP1: &[u8] = b"http/1.1";
+const HTTP10: &[u8] = b"http/1.0";
+
+/// The TLS of a listener. It is costly to make, knows sessions, and stays the same over tables.
+#[derive(Debug)]
+pub(crate) struct Secure {
+    told: (wire::Tls, Vec<wire::Certificate>),
+    speaks_http: bool,
+    config: Arc<ServerConfig>,
+    certificates: Arc<Certificates>,
+}
+
+// === impl Secure ===
+
+impl Secure {
+    /// Completes the handshake. Also returns the ARN of the certificate that was served.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(TlsStream<TcpStream>, &str)> {
+        let handshake = async {
+            let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+            let arn = self.certificates.for_client(&started.client_hello()).arn.as_str();
+            Ok((started.into_stream(Arc::clone(&self.config)).await?, arn))
+        };
+        timeout(HANDSHAKE, Box::pin(handshake)).await?
+    }
+
+    /// The TLS that a table tells of, which is the one of before if that says the same. Nothing where no certificate can be used.
+    pub(crate) fn new(
+        told: &wire::Tls,
+        all: &[wire::Certificate],
+        speaks_http: bool,
+        before: Option<&Arc<Self>>,
+    ) -> Option<Arc<Self>> {
+        let named = told.certificates.iter().filter_map(|arn| all.iter().find(|one| one.arn == *arn));
+        let certificates: Vec<wire::Certificate> = named.cloned().collect();
+        let is_same = |before: &&Arc<Self>| {
+            before.speaks_http == speaks_http && before.told.0 == *told && before.told.1 == certificates
+        };
+        if let Some(same) = before.filter(is_same) {
+            return Some(Arc::clone(same));
+        }
+        let resolver = Arc::new(Certificates::new(&certificates)?);
+        let versions: [(&'static SupportedProtocolVersion, bool); 2] =
+            [(&TLS13, told.has_tls13), (&TLS12, told.has_tls12)];
+        let versions: Vec<_> = versions.into_iter().filter(|(_, has)| *has).map(|(one, _)| one).collect();
+        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = builder.with_protocol_versions(&versions);
+        let builder = builder
+            .inspect_err(|error| warn!(%error, "the listener's policy enables no supported TLS version"))
+            .ok()?;
+        let mut config = builder
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::clone(&resolver) as Arc<dyn ResolvesServerCert>);
+        // Whoever speaks something else names that, and would be refused where there is a choice without it.
+        if speaks_http {
+            let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
+            config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();
+        }
+        if let Ok(ticketer) = Ticketer::new() {
+            config.ticketer = ticketer;
+        }
+        Some(Arc::new(Self {
+            told: (told.clone(), certificates),
+            speaks_http,
+            config: Arc::new(config),
+            certificates: resolver,
+        }))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::*;
+
+    /// A certificate for these hosts that is its own authority.
+    pub(crate) fn made(arn: &str, names: &[&str]) -> wire::Certificate {
+        let key = KeyPair::generate().expect("a key");
+        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        let certificate = CertificateParams::new(names.clone()).and_then(|params| params.self_signed(&key));
+        wire::Certificate {
+            arn: arn.to_owned(),
+            chain_pem: certificate.expect("a certificate").pem(),
+            private_key_pem: key.serialize_pem(),
+            names,
+        }
+    }
+
+    #[test]
+    fn sessions_outlive_tables_that_say_the_same() {
+        let certificate = made("a", &["a.example"]);
+        let told = wire::Tls { certificates: vec!["a".into()], has_tls13: true, ..wire::Tls::default() };
+        let first = Secure::new(&told, std::slice::from_ref(&certificate), true, None).expect("usable");
+        let other = Secure::new(&told, std::slice::from_ref(&certificate), false, Some(&first));
+        assert!(other.expect("usable").config.alpn_protocols.is_empty(), "any protocol may be spoken");
+        let second = Secure::new(&told, &[certificate], true, Some(&first)).expect("usable");
+        assert!(Arc::ptr_eq(&first, &second));
+        let other = Secure::new(&told, &[made("a", &["a.example"])], true, Some(&first)).expect("usable");
+        assert!(!Arc::ptr_eq(&first, &other));
+        assert!(
+            Secure::new(&told, &[], true, Some(&first)).is_none(),
+            "nothing is said in the clear instead"
+        );
+    }
+}

@@ -1,0 +1,5 @@
+//! The virtual IPs of load balancers.
+
+pub(crate) mod address;
+pub(crate) mod arp;
+pub(crate) mod conflict;
