@@ -29,7 +29,7 @@ pub enum RuntimeKind {
     /// Docker.
     #[default]
     Docker,
-    /// Nothing: containers are simulated, and so are as many instances as are wanted.
+    /// Simulated containers and instances, for testing.
     Sim,
 }
 

@@ -20,136 +20,133 @@ use crate::region::Regions;
 #[derive(Clone, Debug, Parser)]
 #[command(name = "berth-controller", version)]
 pub struct Args {
-    /// TOML file with any of the settings below, named with underscores.
+    /// TOML configuration file; environment variables and flags override it.
     #[arg(long, env = "BERTH_CONTROLLER_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The identity that `berth init` wrote for controllers.
+    /// Path to the `controller.json` from `berth init`.
     #[arg(long, env = "BERTH_IDENTITY", value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Where the log, the vote and snapshots are kept.
+    /// Directory for the Raft log, snapshots, container logs and metrics.
     #[arg(long, env = "BERTH_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where to listen for everything that is gRPC [default: 0.0.0.0:7400].
+    /// Listen address for gRPC [default: 0.0.0.0:7400].
     #[arg(long, env = "BERTH_LISTEN", value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Where other controllers, agents and clients reach this one [default: the address it listens on].
+    /// Address advertised to controllers, agents and clients [default: the listen address].
     #[arg(long, env = "BERTH_ADVERTISE", value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Begin a new cluster, unless this controller is in one already.
+    /// Create a new cluster; ignored if this controller is already a member.
     #[arg(long, conflicts_with = "join")]
     bootstrap: bool,
-    /// Join the cluster of any of these controllers, unless this one is in one already.
+    /// Join a cluster through any of these controllers; ignored if this one is already a member.
     #[arg(long, env = "BERTH_JOIN", value_delimiter = ',', value_name = "HOST:PORT")]
     join: Vec<String>,
-    /// The other controllers are gone for good: begin the cluster again with the data of this one, once. Says what may be
-    /// missing; the others join anew. Refused while they have a leader, and of no effect again before a start without it.
+    /// Recover from permanent quorum loss with this controller's data, and log what may be lost. Rejected while a
+    /// leader is reachable. Runs once; restart without the flag to re-enable it.
     #[arg(long)]
     recover: bool,
-    /// Begin the cluster again with this backup, on a controller without data.
+    /// Restore the cluster from this backup; requires a controller without data.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
-    /// Write backups into this directory, as `berth backup save` does.
+    /// Write periodic backups to this directory.
     #[arg(long, value_name = "DIR")]
     backup_dir: Option<PathBuf>,
-    /// How often [default: 24h].
+    /// Interval between backups [default: 24h].
     #[arg(long, value_name = "DURATION")]
     backup_every: Option<NonZeroDuration>,
-    /// How many are kept there [default: 7].
+    /// Number of backups to retain [default: 7].
     #[arg(long, value_name = "COUNT")]
     backups_kept: Option<usize>,
-    /// Where to serve /metrics, /healthz and /readyz [default: 127.0.0.1:7401].
+    /// Listen address for /metrics, /healthz and /readyz [default: 127.0.0.1:7401].
     #[arg(long, env = "BERTH_OPS_LISTEN", value_name = "IP:PORT")]
     ops_listen: Option<SocketAddr>,
-    /// Where to serve the API as AWS does, over HTTP/1.1 [default: 127.0.0.1:7402].
+    /// Listen address for the AWS APIs and the console [default: 127.0.0.1:7402].
     #[arg(long, env = "BERTH_AWS_LISTEN", value_name = "IP:PORT")]
     aws_listen: Option<SocketAddr>,
-    /// Serve it over TLS, with a certificate of the cluster's own authority.
+    /// Serve the AWS APIs and the console over TLS, with a certificate from the cluster's CA.
     #[arg(long)]
     aws_tls: bool,
-    /// Regions that calls may be in beside the deployment's own; `*` for any. Each has resources of its own.
+    /// Regions to serve in addition to the home region; `*` for all.
     #[arg(long, alias = "aws-regions", env = "BERTH_REGIONS", value_delimiter = ',', value_name = "REGION")]
     regions: Vec<String>,
-    /// Calls a second that each access key may make at this controller [default: 2000].
+    /// Rate limit per access key on this controller, in requests per second [default: 2000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     calls_per_key: Option<u32>,
-    /// Addresses of tasks in network mode awsvpc, over all instances [default: 100.64.0.0/10].
+    /// IP range for awsvpc tasks [default: 100.64.0.0/10].
     #[arg(long, env = "BERTH_TASK_NETWORK", value_name = "ADDRESS/PREFIX")]
     task_network: Option<Block>,
-    /// How much of it each instance has, as a prefix [default: 24, which is 254 tasks].
+    /// Prefix length of each instance's share of that range [default: 24, which is 254 tasks].
     #[arg(long, env = "BERTH_TASK_NETWORK_BLOCK", value_name = "PREFIX")]
     task_network_block: Option<u8>,
-    /// Send what tasks say to each other over VXLAN also between hosts of the same network: clouds drop packets from
-    /// addresses that they did not give.
+    /// Use VXLAN even between hosts in the same network. Needed in clouds, which drop packets with unknown source
+    /// addresses.
     #[arg(long)]
     task_network_overlay: bool,
-    /// Encrypt what tasks in network mode awsvpc say to each other between hosts, with WireGuard. The same for all
-    /// controllers.
+    /// Encrypt awsvpc traffic between hosts with WireGuard. Must be the same on all controllers.
     #[arg(long, env = "BERTH_TASK_NETWORK_ENCRYPTION")]
     task_network_encryption: bool,
-    /// Written with the addresses, as JSON, once they are served.
+    /// Write the bound addresses to this file as JSON after startup.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
-    /// How long an instance may be silent before it is declared lost [default: 10s].
+    /// Heartbeat timeout after which an instance is considered lost [default: 10s].
     #[arg(long, value_name = "DURATION")]
     instance_lost_after: Option<NonZeroDuration>,
     /// How long a task without a health check has to run before it counts as healthy [default: 5s].
     #[arg(long, value_name = "DURATION")]
     task_healthy_after: Option<NonZeroDuration>,
-    /// How long a service and its instances have to be quiet before tasks move to spread better [default: 15s].
+    /// How long a service and its instances must be stable before tasks are rebalanced [default: 15s].
     #[arg(long, value_name = "DURATION")]
     rebalance_after: Option<NonZeroDuration>,
-    /// How long stopped tasks and their last log lines stay describable [default: 7d].
+    /// Retention of stopped tasks and their last log lines [default: 7d].
     #[arg(long, value_name = "DURATION")]
     stopped_task_retention: Option<NonZeroDuration>,
-    /// Authorities in PEM that may vouch for the https URLs of webhooks, identity providers and the ACME server, beside those that this system trusts.
+    /// Additional CA certificates (PEM) to trust for webhooks, identity providers and the ACME server.
     #[arg(long, value_name = "FILE")]
     webhook_ca: Option<PathBuf>,
-    /// Send every metric there, by remote write: http[s]://[USER:PASSWORD@]HOST:PORT/api/v1/write.
+    /// Send all metrics to this Prometheus remote write URL: http[s]://[USER:PASSWORD@]HOST:PORT/api/v1/write.
     #[arg(long, env = "BERTH_REMOTE_WRITE", value_name = "URL", hide_env_values = true)]
     remote_write: Option<String>,
-    /// The domain in which load balancers have their names; whatever is in it has to lead to the hosts with a proxy
-    /// [default: localhost]
+    /// DNS domain for load balancers; its subdomains must resolve to the proxy hosts [default: localhost]
     #[arg(long, env = "BERTH_TRAFFIC_DOMAIN", value_name = "DOMAIN")]
     traffic_domain: Option<String>,
-    /// Addresses that new load balancers get, one each: of the network of the hosts with a proxy, and nobody else's. The
-    /// same for all controllers [default: none, and load balancers share the addresses of these hosts]
+    /// Pool of virtual IPs for new load balancers: unused addresses in the proxy hosts' network. Must be the same on
+    /// all controllers [default: none; load balancers share the hosts' addresses]
     #[arg(long, env = "BERTH_TRAFFIC_ADDRESSES", value_delimiter = ',', value_name = "ADDRESS[/PREFIX]")]
     traffic_addresses: Vec<String>,
-    /// URL of an ACME server's directory, from which `aws acm request-certificate` gets certificates. Whoever sets it agrees
-    /// to the server's terms of service.
+    /// ACME directory URL for `aws acm request-certificate`. Setting it accepts the server's terms of service.
     #[arg(long, env = "BERTH_ACME_DIRECTORY", value_name = "URL")]
     acme_directory: Option<String>,
     /// JSON file with "keyId" and "hmacKey", for an ACME server that requires external account binding.
     #[arg(long, env = "BERTH_ACME_EAB_FILE", value_name = "FILE")]
     acme_eab_file: Option<PathBuf>,
-    /// URL of the registry that `aws ecr get-login-password` and `get-authorization-token` let into.
+    /// Registry for which `aws ecr get-login-password` and `get-authorization-token` return credentials.
     #[arg(long, env = "BERTH_REGISTRY", value_name = "URL", requires = "registry_secret")]
     registry: Option<String>,
-    /// The secret with its {"username": …, "password": …}, by name or ARN.
+    /// Name or ARN of the secret with the registry's {"username": …, "password": …}.
     #[arg(long, env = "BERTH_REGISTRY_SECRET", value_name = "SECRET")]
     registry_secret: Option<String>,
-    /// Entries of the log between two snapshots [default: 20000].
+    /// Take a snapshot after this many Raft log entries [default: 20000].
     #[arg(long, value_name = "COUNT")]
     snapshot_entries: Option<u64>,
-    /// Mebibytes of the log between two snapshots, should they come first [default: 128].
+    /// Take a snapshot after this much Raft log data, if that comes first [default: 128].
     #[arg(long, value_name = "MIB")]
     snapshot_mib: Option<u64>,
-    /// Mebibytes that the logs of containers may take on this controller's disk [default: 10240].
+    /// Maximum disk space for container logs on this controller [default: 10240].
     #[arg(long, value_name = "MIB")]
     log_archive_mib: Option<u64>,
-    /// What to log, as in RUST_LOG [default: info,openraft=off,fjall=warn,lsm_tree=warn].
+    /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
-    /// Log as JSON, one object a line.
+    /// Log in JSON, one object per line.
     #[arg(long)]
     log_json: bool,
     /// Send traces to this OTLP collector, over gRPC.
     #[arg(long, env = "OTEL_EXPORTER_OTLP_ENDPOINT", value_name = "URL")]
     otlp_endpoint: Option<String>,
-    /// Check the configuration, unknown keys included, and exit.
+    /// Validate the configuration, including unknown keys, and exit.
     #[arg(long)]
     check_config: bool,
-    /// Print the configuration that results, and exit.
+    /// Print the effective configuration and exit.
     #[arg(long)]
     print_config: bool,
 }

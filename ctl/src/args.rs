@@ -9,16 +9,16 @@ use crate::profile::Overrides;
 
 const EXAMPLES: &str = "\
 Start here:
-  berth dev                                      a whole cluster on this machine
-  berth run --image alpine -- echo hello         one task: its output, its exit code
-  berth up web --image shop/web --port 5000      a web service with an address
-  berth task-definition register -f web.json     as AWS writes them
-  berth service create web -t web -n 3 --wait    three tasks, kept running
-  berth apply -f compose.yaml                    all of a file's services
-  berth ps                                       what runs where
-  berth top                                      how busy it is
-  berth logs -f service/web                      what it prints
-  berth events -f                                what happens
+  berth dev                                      start a local cluster
+  berth run --image alpine -- echo hello         run a one-off task
+  berth up web --image shop/web --port 5000      deploy a web service
+  berth task-definition register -f web.json     register an ECS task definition
+  berth service create web -t web -n 3 --wait    create a service with three tasks
+  berth apply -f compose.yaml                    deploy a Compose file
+  berth ps                                       list tasks
+  berth top                                      show resource usage
+  berth logs -f service/web                      follow logs
+  berth events -f                                follow events
 
 `berth COMMAND --help` has more examples.";
 
@@ -70,7 +70,7 @@ fn with_hidden(command: clap::Command, hidden: &[Arg]) -> clap::Command {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// How results are written
+    /// Output format
     #[arg(
         short,
         long,
@@ -83,11 +83,11 @@ pub(crate) struct Global {
     #[arg(hide_env = true)]
     pub(crate) output: Format,
 
-    /// The ECS cluster to work in [default: the profile's, else `default`]
+    /// ECS cluster [default: from the profile, or `default`]
     #[arg(short = 'C', long, global = true, env = "BERTH_CLUSTER", value_name = "NAME")]
     pub(crate) cluster: Option<String>,
 
-    /// The region to work in [default: the profile's, else the deployment's own]
+    /// Region [default: from the profile, or the home region]
     #[arg(long, global = true, env = "BERTH_REGION", value_name = "REGION")]
     pub(crate) region: Option<String>,
 
@@ -99,7 +99,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, env = "BERTH_ENDPOINTS", value_delimiter = ',', value_name = "HOST:PORT,...")]
     pub(crate) endpoints: Vec<String>,
 
-    /// Say only the result
+    /// Suppress progress messages
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
 
@@ -111,86 +111,86 @@ pub(crate) struct Global {
 /// The first word.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make the keys of a cluster, and a profile for it
+    /// Create a cluster's identity files and a CLI profile
     Init(cmd::init::Init),
-    /// Run a whole cluster on this machine
+    /// Run a development cluster on this machine
     Dev(cmd::dev::Dev),
-    /// Open the console in a browser, logged in
+    /// Open the web console and log in
     Console(cmd::console::Console),
-    /// Run one task, show what it prints, exit as it does
+    /// Run a task, print its output and exit with its exit code
     Run(cmd::run::Run),
-    /// Bring up a web service, with an address
+    /// Deploy a web service from an image and print its URL
     Up(cmd::up::Up),
-    /// Have the cluster be as a file says
+    /// Apply a Compose file or manifest
     Apply(cmd::apply::Apply),
-    /// What runs where
+    /// List tasks and their hosts
     Ps(cmd::ps::Ps),
-    /// How busy everything is, as it changes
+    /// Show live CPU and memory usage
     Top(cmd::top::Top),
-    /// What tasks print
+    /// Show container logs
     #[command(alias = "log")]
     Logs(cmd::logs::Logs),
     /// Run a command in a container of a task
     Exec(cmd::exec::Exec),
-    /// Copy files into a container of a task, or out of it
+    /// Copy files to or from a container
     Cp(cmd::cp::Cp),
-    /// Connect ports of this machine with those of a task
+    /// Forward local ports to a task
     PortForward(cmd::port_forward::PortForward),
-    /// What happens in the cluster
+    /// Show cluster events
     #[command(alias = "event")]
     Events(cmd::events::Events),
-    /// Clusters: the names that group everything else
+    /// Manage clusters
     #[command(subcommand, alias = "clusters")]
     Cluster(cmd::cluster::Cluster),
-    /// Task definitions: what a task runs
+    /// Manage task definitions
     #[command(subcommand, visible_alias = "td", alias = "task-definitions")]
     TaskDefinition(cmd::task_definition::TaskDefinition),
-    /// Tasks: running instances of a task definition
+    /// Manage tasks
     #[command(subcommand, alias = "tasks")]
     Task(cmd::task::Task),
-    /// Services: tasks that are kept running
+    /// Manage services and deployments
     #[command(subcommand, visible_alias = "svc", alias = "services")]
     Service(cmd::service::Service),
-    /// Load balancers: how requests come to services
+    /// Manage load balancers
     #[command(subcommand, visible_alias = "lb", alias = "load-balancers")]
     LoadBalancer(cmd::load_balancer::LoadBalancer),
-    /// Names: how tasks find services
+    /// Inspect service discovery names
     #[command(subcommand, alias = "names")]
     Name(cmd::name::Name),
-    /// Metrics: how busy things were, for fifteen days
+    /// List and chart metrics
     #[command(subcommand, alias = "metrics")]
     Metric(cmd::metric::Metric),
-    /// Alarms: metrics that are watched
+    /// Manage alarms
     #[command(subcommand, alias = "alarms")]
     Alarm(cmd::alarm::Alarm),
-    /// Container instances: the hosts
+    /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),
     /// Manage persistent volumes
     #[command(subcommand, alias = "volumes")]
     Volume(cmd::volume::Volume),
-    /// Controllers: who decides
+    /// Manage controllers
     #[command(subcommand, alias = "controllers")]
     Controller(cmd::controller::Controller),
-    /// Backups: the state of the cluster as a file
+    /// Back up the cluster state
     #[command(subcommand, alias = "backups")]
     Backup(cmd::backup::Backup),
-    /// Parameters: values that task definitions refer to
+    /// Manage SSM parameters
     #[command(subcommand, alias = "parameters")]
     Parameter(cmd::parameter::Parameter),
-    /// Secrets: values that task definitions refer to, with versions
+    /// Manage secrets
     #[command(subcommand, alias = "secrets")]
     Secret(cmd::secret::Secret),
-    /// Security groups: who may talk to tasks with addresses of their own
+    /// Manage security groups
     #[command(subcommand, visible_alias = "sg", alias = "security-groups")]
     SecurityGroup(cmd::security_group::SecurityGroup),
-    /// Access keys: who may call
+    /// Manage access keys
     #[command(subcommand, alias = "keys")]
     Key(cmd::key::Key),
-    /// Reconcilers: what keeps things as they should be
+    /// Inspect the controller's reconcilers
     #[command(subcommand, alias = "reconcilers")]
     Reconciler(cmd::reconciler::Reconciler),
-    /// Profiles: which cluster this command line talks to
+    /// Manage CLI connection profiles
     #[command(subcommand, alias = "profiles")]
     Profile(cmd::profile::Profile),
     /// Print a completion script for a shell

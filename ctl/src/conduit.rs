@@ -21,10 +21,10 @@ const NOT_ENABLED: &str = "The execute command failed because execute command wa
 /// Which container, and whether its task has to agree.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Of {
-    /// The container; not needed when the task has one
+    /// Container name; optional if the task has only one
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// Also in a task that was not run with enableExecuteCommand
+    /// Allow tasks started without enableExecuteCommand
     #[arg(long)]
     force: bool,
 }

@@ -31,12 +31,12 @@ pub(crate) enum Exit {
 /// The exit codes, as `--help` shows them.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  the cluster refused the request
-  2  wrong usage: a flag, a file or a profile
-  3  no controller could be reached, or it did not accept the access key
+  0  success
+  1  the cluster rejected the request
+  2  usage error: invalid flag, file or profile
+  3  no controller is reachable, or authentication failed
   4  timed out while waiting
-  5  what was waited for failed: a deployment, a task, a cluster
+  5  the awaited deployment, task or cluster failed
   `berth run` exits with the exit code of the container.";
 
 /// Why a command could not do what it was asked to.

@@ -14,10 +14,10 @@ pub(crate) const POLL: Duration = Duration::from_millis(250);
 /// Whether and how long a change is waited for
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// Wait until it is done, showing how far it is
+    /// Wait for completion and show progress
     #[arg(long)]
     pub(crate) wait: bool,
-    /// How long at most; exits with 4 when the time is over
+    /// Maximum time to wait; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     pub(crate) timeout: Duration,
 }

@@ -15,157 +15,154 @@ use crate::task::hooks::image::PullBehavior;
 #[derive(Debug, Default, Parser)]
 #[command(name = "berth-agent", version)]
 pub struct Flags {
-    /// Configuration file (TOML); flags and environment win over it.
+    /// TOML configuration file; environment variables and flags override it.
     #[arg(long, env = "BERTH_AGENT_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Says what is wrong with the configuration, unknown keys included, and ends.
+    /// Validate the configuration, including unknown keys, and exit.
     #[arg(long)]
     pub check_config: bool,
-    /// Prints the configuration as it is in effect, and ends.
+    /// Print the effective configuration and exit.
     #[arg(long)]
     pub print_config: bool,
-    /// `agent.json`, as `berth init` wrote it.
+    /// Path to the `agent.json` from `berth init`.
     #[arg(long, env = "BERTH_AGENT_IDENTITY")]
     identity: Option<PathBuf>,
-    /// Controllers, any of which will do.
+    /// Controller addresses; the agent connects to any one of them.
     #[arg(long, env = "BERTH_AGENT_CONTROLLERS", value_name = "HOST:PORT,...", value_delimiter = ',')]
     controllers: Option<Vec<String>>,
-    /// Where the agent keeps its ledger.
+    /// Directory for the agent's state.
     #[arg(long, env = "BERTH_AGENT_DATA_DIR")]
     data_dir: Option<PathBuf>,
     /// Cluster that the instance joins [default: default].
     #[arg(long, env = "BERTH_AGENT_CLUSTER")]
     cluster: Option<String>,
-    /// Region that the cluster is in [default: the deployment's own].
+    /// Region of the cluster [default: the home region].
     #[arg(long, env = "BERTH_AGENT_REGION")]
     region: Option<String>,
-    /// Availability zone; simulated instances take turns in several.
+    /// Availability zone; simulated instances can be spread over several.
     #[arg(long = "zone", env = "BERTH_AGENT_ZONE", value_delimiter = ',')]
     zones: Option<Vec<String>>,
     /// Custom attribute; may be repeated.
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
-    /// NFS server of a file system that task definitions name; may be repeated. Options are those of mount.nfs;
-    /// `protected` says that the way there is encrypted already.
+    /// Map an EFS file system ID to an NFS export; may be repeated. Accepts mount.nfs options, and `protected` to
+    /// declare that the connection is already encrypted.
     #[arg(long = "file-system", value_name = "ID=SERVER:/PATH[,OPTION...]", value_parser = parse_file_system)]
     file_systems: Vec<(String, FileSystem)>,
-    /// Name of the host [default: its own].
+    /// Host name to report [default: the system's].
     #[arg(long, env = "BERTH_AGENT_HOST_NAME")]
     host_name: Option<String>,
-    /// CPU units of the instance [default: 1024 a core].
+    /// CPU units of the instance [default: 1024 per core].
     #[arg(long, env = "BERTH_AGENT_CPU_UNITS")]
     cpu_units: Option<u32>,
     /// Memory of the instance [default: the host's].
     #[arg(long, env = "BERTH_AGENT_MEMORY_MIB")]
     memory_mib: Option<u32>,
-    /// Disk that the ephemeral storage of tasks may take together [default: all that Docker's directory is on].
+    /// Total ephemeral storage for tasks [default: the size of Docker's file system].
     #[arg(long, env = "BERTH_AGENT_DISK_MIB")]
     disk_mib: Option<u32>,
-    /// CPU units that the host keeps for itself [default: 0].
+    /// CPU units reserved for the system [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_CPU_UNITS")]
     reserve_cpu_units: Option<u32>,
-    /// Memory that the host keeps for itself [default: 0].
+    /// Memory reserved for the system [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_MEMORY_MIB")]
     reserve_memory_mib: Option<u32>,
-    /// Disk that the host keeps for itself, for images and logs too [default: 0].
+    /// Disk space reserved for the system, images and logs [default: 0].
     #[arg(long, env = "BERTH_AGENT_RESERVE_DISK_MIB")]
     reserve_disk_mib: Option<u32>,
-    /// TCP ports that the host keeps for itself [default: 22,2375,2376,51678,51679,51680].
+    /// TCP ports that tasks cannot use [default: 22,2375,2376,51678,51679,51680].
     #[arg(long, env = "BERTH_AGENT_RESERVE_PORTS", value_delimiter = ',')]
     reserve_ports: Option<Vec<u16>>,
-    /// UDP ports that the host keeps for itself [default: 4789,7412,51680].
+    /// UDP ports that tasks cannot use [default: 4789,7412,51680].
     #[arg(long, env = "BERTH_AGENT_RESERVE_PORTS_UDP", value_delimiter = ',')]
     reserve_ports_udp: Option<Vec<u16>>,
-    /// What runs the containers [default: docker].
+    /// Container runtime [default: docker].
     #[arg(long, env = "BERTH_AGENT_RUNTIME")]
     runtime: Option<RuntimeKind>,
     /// Address of Docker [default: $DOCKER_HOST, or unix:///var/run/docker.sock].
     #[arg(long, env = "BERTH_AGENT_DOCKER_HOST")]
     docker_host: Option<String>,
-    /// What Docker was told as its own --cgroup-parent: the limits of tasks as a whole have their place there [default: Docker's
-    /// default].
+    /// The Docker daemon's --cgroup-parent, under which task cgroups are created [default: Docker's default].
     #[arg(long, env = "BERTH_AGENT_DOCKER_CGROUP_PARENT", value_name = "PATH|SLICE")]
     docker_cgroup_parent: Option<String>,
-    /// Folder of the `docker` command's configuration: images are pulled with the credentials that `docker --config DIR login` put
-    /// there, or with its credential helpers [default: $DOCKER_CONFIG, then ~/.docker].
+    /// Docker client configuration directory, with the registry logins and credential helpers for image pulls [default:
+    /// $DOCKER_CONFIG, then ~/.docker].
     #[arg(long, env = "BERTH_AGENT_DOCKER_CONFIG", value_name = "DIR")]
     docker_config: Option<PathBuf>,
     /// Simulated instances in this process [default: 1].
     #[arg(long, env = "BERTH_AGENT_SIM_COUNT")]
     sim_count: Option<usize>,
-    /// How long a simulated container takes to start [default: 0].
+    /// Start time of a simulated container [default: 0].
     #[arg(long, env = "BERTH_AGENT_SIM_START_LATENCY_MS")]
     sim_start_latency_ms: Option<u64>,
-    /// When an image is pulled [default: default].
+    /// Image pull policy [default: default].
     #[arg(long, env = "BERTH_AGENT_IMAGE_PULL_BEHAVIOR")]
     image_pull_behavior: Option<PullBehavior>,
-    /// Images that are pulled at a time [default: 4].
+    /// Maximum concurrent image pulls [default: 4].
     #[arg(long, env = "BERTH_AGENT_PULL_CONCURRENCY")]
     pull_concurrency: Option<usize>,
-    /// Containers that are created and started at a time [default: 16].
+    /// Maximum concurrent container starts [default: 16].
     #[arg(long, env = "BERTH_AGENT_LAUNCH_CONCURRENCY")]
     launch_concurrency: Option<usize>,
-    /// Between SIGTERM and SIGKILL when the task definition does not say [default: 30s].
+    /// Time between SIGTERM and SIGKILL, unless the task definition sets stopTimeout [default: 30s].
     #[arg(long, env = "BERTH_AGENT_STOP_TIMEOUT")]
     stop_timeout: Option<NonZeroDuration>,
-    /// MiB that the runtime keeps of the log of each container in blocking mode; at a quarter of it the container waits
-    /// [default: 1024].
+    /// Log buffer per container in blocking mode; the container is paused when it is a quarter full [default: 1024].
     #[arg(long, env = "BERTH_AGENT_LOG_SPOOL_MIB")]
     log_spool_mib: Option<u64>,
-    /// OpenTelemetry collector that gets what containers write with `awslogs` as well, over OTLP/gRPC, such as
-    /// `http://127.0.0.1:4317`. The agent's own spans go to --otlp-endpoint. BERTH_AGENT_LOG_COLLECTOR_HEADERS is sent with
-    /// every call (`api-key=...,...`).
+    /// Also send `awslogs` output to this OTLP/gRPC collector, such as `http://127.0.0.1:4317`. Set request headers in
+    /// BERTH_AGENT_LOG_COLLECTOR_HEADERS (`api-key=...,...`). For the agent's traces, see --otlp-endpoint.
     #[arg(long, env = "BERTH_AGENT_LOG_COLLECTOR", value_name = "URL")]
     log_collector: Option<collector::Url>,
     /// No flag: everybody on a host sees the flags of its programs.
     #[arg(skip = collector::Headers::of_environment("BERTH_AGENT_LOG_COLLECTOR_HEADERS"))]
     log_collector_headers: Option<collector::Headers>,
-    /// How long a task waits for resources that others still hold [default: 5m].
+    /// How long a task waits for other tasks to release resources [default: 5m].
     #[arg(long, env = "BERTH_AGENT_ADMISSION_TIMEOUT")]
     admission_timeout: Option<NonZeroDuration>,
-    /// How long reports gather before they are sent [default: 20ms].
+    /// Batching delay for status reports [default: 20ms].
     #[arg(long, env = "BERTH_AGENT_REPORT_DELAY")]
     report_delay: Option<NonZeroDuration>,
-    /// How long a dead container is kept [default: 3h].
+    /// Time before a stopped container is removed [default: 3h].
     #[arg(long, env = "BERTH_AGENT_CONTAINER_CLEANUP_WAIT")]
     container_cleanup_wait: Option<NonZeroDuration>,
-    /// How often unused images are looked for [default: 30m].
+    /// Interval between cleanups of unused images [default: 30m].
     #[arg(long, env = "BERTH_AGENT_IMAGE_CLEANUP_INTERVAL")]
     image_cleanup_interval: Option<NonZeroDuration>,
-    /// How long an unused image is kept [default: 1h].
+    /// Minimum age of an unused image before it is removed [default: 1h].
     #[arg(long, env = "BERTH_AGENT_IMAGE_MINIMUM_AGE")]
     image_minimum_age: Option<NonZeroDuration>,
-    /// Images that are removed at a time [default: 5].
+    /// Maximum images removed per cleanup [default: 5].
     #[arg(long, env = "BERTH_AGENT_IMAGES_PER_CLEANUP")]
     images_per_cleanup: Option<usize>,
-    /// How full the disk may be before things are cleaned up early [default: 85].
+    /// Disk usage that triggers an early cleanup [default: 85].
     #[arg(long, env = "BERTH_AGENT_DISK_PRESSURE_PERCENT")]
     disk_pressure_percent: Option<u64>,
-    /// Whether containers find metadata and credentials at 169.254.170.2 [default: true].
+    /// Serve task metadata and credentials at 169.254.170.2 [default: true].
     #[arg(long, env = "BERTH_AGENT_TASK_ENDPOINT", action = clap::ArgAction::Set)]
     task_endpoint: Option<bool>,
-    /// Whether tasks can have addresses of their own, in network mode awsvpc [default: true].
+    /// Enable the awsvpc network mode [default: true].
     #[arg(long, env = "BERTH_AGENT_TASK_NETWORK", action = clap::ArgAction::Set)]
     task_network: Option<bool>,
     /// Address at which other hosts reach this one [default: the one that controllers see].
     #[arg(long, env = "BERTH_AGENT_ADDRESS", value_name = "IPV4")]
     address: Option<Ipv4Addr>,
-    /// Takes away all that the network of tasks left on this host, and ends. For a host that runs no agent any more.
+    /// Remove the awsvpc network configuration from this host and exit. Stop the agent first.
     #[arg(long)]
     pub remove_task_network: bool,
-    /// Where metrics and health are served [default: 127.0.0.1:7411].
+    /// Listen address for /metrics, /healthz and /readyz [default: 127.0.0.1:7411].
     #[arg(long, env = "BERTH_AGENT_OPS_LISTEN")]
     ops_listen: Option<SocketAddr>,
-    /// Gets the bound addresses as JSON once the agent runs.
+    /// Write the bound addresses to this file as JSON after startup.
     #[arg(long, env = "BERTH_AGENT_READY_FILE")]
     ready_file: Option<PathBuf>,
-    /// What is logged [default: info].
+    /// Log filter, in RUST_LOG syntax [default: info].
     #[arg(long, env = "BERTH_LOG")]
     log: Option<String>,
-    /// Logs are lines of JSON.
+    /// Log in JSON, one object per line.
     #[arg(long, env = "BERTH_LOG_JSON")]
     log_json: bool,
-    /// Where spans of the agent itself are sent, such as `http://127.0.0.1:4317`.
+    /// Send traces to this OTLP/gRPC collector, such as `http://127.0.0.1:4317`.
     #[arg(long, env = "BERTH_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
 }

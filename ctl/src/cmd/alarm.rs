@@ -24,7 +24,7 @@ const HISTORY: i32 = 20;
 /// Alarms: metrics that are watched
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-An alarm takes a deployment back that names it, and has policies of steps scale: see docs/aws.md.
+Alarms can roll back deployments and trigger step scaling. See docs/logs-and-metrics.md.
 
 Examples:
   berth alarm create busy --metric CPUUtilization --service web --above 80 --periods 3
@@ -33,31 +33,31 @@ Examples:
   berth alarm describe busy
   berth alarm mute busy --for 2h")]
 pub(crate) enum Alarm {
-    /// Show alarms, and how they are
+    /// List alarms and their states
     #[command(visible_alias = "ls")]
     List {
         /// Only those in this state: OK, ALARM or INSUFFICIENT_DATA
         #[arg(long)]
         state: Option<String>,
     },
-    /// Show alarms, and what became of them
+    /// Show alarm details and history
     #[command(visible_alias = "get")]
     Describe {
         /// The alarms
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Have a metric watched, or change how it is
+    /// Create or update a metric alarm
     Create(Box<Create>),
-    /// Have nobody told of an alarm for a while; what rings then is told later if it still does
+    /// Mute an alarm; notify afterwards if it is still firing
     Mute {
         /// The alarm
         name: String,
-        /// For how long, as 30m or 2h
+        /// Duration, such as 30m or 2h
         #[arg(long = "for", value_parser = parse_duration, value_name = "TIME", default_value = "1h")]
         time: Duration,
     },
-    /// Have people told of an alarm again
+    /// Unmute an alarm
     Unmute {
         /// The alarm
         name: String,
@@ -76,37 +76,37 @@ pub(crate) enum Alarm {
 pub(crate) struct Create {
     /// The alarm
     name: String,
-    /// The metric, as CPUUtilization
+    /// Metric name, such as CPUUtilization
     #[arg(long, value_name = "NAME")]
     metric: String,
     #[command(flatten)]
     of: Of,
-    /// Ring when it is more than this
+    /// Fire above this threshold
     #[arg(long, value_name = "FIGURE", allow_negative_numbers = true)]
     #[arg(required_unless_present = "below", conflicts_with = "below")]
     above: Option<f64>,
-    /// Ring when it is less than this
+    /// Fire below this threshold
     #[arg(long, value_name = "FIGURE", allow_negative_numbers = true)]
     below: Option<f64>,
-    /// What is looked at of each period: Average, Sum, Minimum, Maximum, SampleCount or p99
+    /// Statistic: Average, Sum, Minimum, Maximum, SampleCount or p99
     #[arg(long, default_value = "Average")]
     stat: String,
-    /// Seconds of a period
+    /// Period in seconds
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     period: i32,
-    /// How many periods in a row
+    /// Number of consecutive breaching periods
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     periods: i32,
-    /// What a period without a figure is: missing, ignore, breaching or notBreaching
+    /// How to treat missing data: missing, ignore, breaching or notBreaching
     #[arg(long, value_name = "WHAT")]
     missing: Option<String>,
-    /// What it is for, in words
+    /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Post to this URL when it rings, and when it is over
+    /// Webhook URL to notify when the alarm fires or resolves
     #[arg(long, value_name = "URL")]
     notify: Vec<String>,
-    /// What follows: the ARN of a scaling policy
+    /// ARN of a scaling policy to run when the alarm fires
     #[arg(long, value_name = "ARN")]
     action: Vec<String>,
 }

@@ -21,21 +21,21 @@ pub(crate) enum Attribute {
         after_help = "Example:\n  berth instance attribute put 3f2a91c0b7e4 rack=r1 ssd"
     )]
     Put {
-        /// Id, its beginning, or ARN
+        /// Instance ID, ID prefix or ARN
         instance: String,
         /// NAME=VALUE, or NAME alone
         #[arg(required = true)]
         attributes: Vec<String>,
     },
-    /// Show attributes
+    /// List attributes
     #[command(visible_alias = "ls")]
     List(List),
     /// Delete attributes of an instance
     #[command(visible_alias = "rm")]
     Delete {
-        /// Id, its beginning, or ARN
+        /// Instance ID, ID prefix or ARN
         instance: String,
-        /// Their names
+        /// Attribute names
         #[arg(required = true)]
         names: Vec<String>,
     },

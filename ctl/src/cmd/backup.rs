@@ -17,22 +17,22 @@ use crate::time::date_time;
 /// Backups: the state of the cluster as a file
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-A backup has all that the controllers agreed on: definitions, services, tasks, sealed secrets, access keys. It has neither the \
-logs of containers nor controller.json, which has to be kept beside it.
+A backup contains the replicated state, including encrypted secrets and access keys, but no container logs,
+metrics or volume data. Back up controller.json too: a restore needs it.
 
 Examples:
   berth backup save berth.backup
   berth backup inspect berth.backup
 
-To begin the cluster again with it, start one controller without data:
+To restore it, start one controller without data:
   berth-controller ... --restore berth.backup")]
 pub(crate) enum Backup {
-    /// Write one, from the running cluster
+    /// Save a backup of the running cluster
     Save {
-        /// Where to; what is there is replaced
+        /// Output file; overwritten if it exists
         file: PathBuf,
     },
-    /// Check one, and show what is in it
+    /// Verify a backup and summarise its contents
     Inspect {
         /// The backup
         file: PathBuf,

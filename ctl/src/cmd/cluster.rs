@@ -16,13 +16,13 @@ use crate::view;
 /// Clusters: the names that group everything else
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// Make a cluster; one that exists already is left as it is
+    /// Create a cluster if it does not exist
     #[command(after_help = "Example:\n  berth cluster create prod --tag team=web")]
     Create(Create),
-    /// Show all clusters
+    /// List clusters
     #[command(visible_alias = "ls")]
     List,
-    /// Show everything about clusters
+    /// Show cluster details
     #[command(visible_alias = "get")]
     Describe {
         /// The clusters [default: the one in use]
@@ -30,7 +30,7 @@ pub(crate) enum Cluster {
     },
     /// Change the settings of a cluster
     Update(Update),
-    /// Delete a cluster that has nothing in it
+    /// Delete an empty cluster
     #[command(visible_alias = "rm")]
     Delete {
         /// The cluster
@@ -41,7 +41,7 @@ pub(crate) enum Cluster {
 /// Make a cluster
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its name: letters, digits, - and _
+    /// Cluster name: letters, digits, - and _
     name: String,
     /// A setting, as containerInsights=enabled
     #[arg(long = "setting", value_parser = syntax::cluster_setting, value_name = "NAME=VALUE")]
@@ -49,7 +49,7 @@ pub(crate) struct Create {
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
-    /// The namespace in which its services find each other, which is made if there is none
+    /// Default Service Connect namespace; created if missing
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
 }
@@ -62,7 +62,7 @@ pub(crate) struct Update {
     /// A setting, as containerInsights=enabled
     #[arg(long = "setting", value_parser = syntax::cluster_setting, value_name = "NAME=VALUE", required_unless_present = "namespace")]
     settings: Vec<ClusterSetting>,
-    /// The namespace in which its services find each other, which is made if there is none
+    /// Default Service Connect namespace; created if missing
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
 }

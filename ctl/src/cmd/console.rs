@@ -16,16 +16,16 @@ use crate::profile::Profiles;
 /// Open the console, logged in
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The address logs in once, within a minute. Without a browser here, open it on a machine that reaches the controller.
+The login link is valid once, for one minute. You can open it on any machine that reaches the controller.
 
 Examples:
   berth console
   berth console --url https://berth.example.com")]
 pub(crate) struct Console {
-    /// Where a controller serves the AWS API, if not where it says so itself
+    /// Base URL of the console [default: the address that the controller reports]
     #[arg(long, env = "BERTH_CONSOLE_URL", value_name = "URL")]
     url: Option<String>,
-    /// Only print the address
+    /// Print the login link without opening a browser
     #[arg(long)]
     no_browser: bool,
 }

@@ -10,13 +10,13 @@ use crate::view;
 /// Controllers: who decides
 #[derive(Debug, Subcommand)]
 pub(crate) enum Controller {
-    /// Show the controllers, and which of them leads
+    /// List controllers and show the leader
     #[command(visible_alias = "ls")]
     List,
-    /// Take a controller out for good; refused when the rest could form no majority
+    /// Remove a controller permanently; rejected if the rest would have no quorum
     #[command(visible_alias = "rm")]
     Remove {
-        /// Its id, or the beginning of it
+        /// Controller ID or ID prefix
         id: String,
     },
 }

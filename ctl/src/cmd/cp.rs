@@ -25,17 +25,17 @@ const STREAM: &str = "-";
 /// Copy files into a container of a task, or out of it
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A directory is copied with all that is in it. Into a directory that is there, what is copied goes under its own name;
-otherwise it gets the name that is given. `-` is a tar archive, which is unpacked into a directory or read of one.
+Directories are copied recursively. If the destination is an existing directory, the source is copied into
+it. Use `-` to read a tar archive from standard input or write one to standard output.
 
 Examples:
   berth cp app.conf 3f2a91c0b7e4:/etc/app.conf
   berth cp 3f2a91c0b7e4:/var/log ./logs
   tar c . | berth cp - 3f2a91c0b7e4:/srv")]
 pub(crate) struct Cp {
-    /// A path here, or TASK:PATH
+    /// Source: a local path or TASK:PATH
     from: String,
-    /// A path here, or TASK:PATH
+    /// Destination: a local path or TASK:PATH
     to: String,
     #[command(flatten)]
     of: Of,

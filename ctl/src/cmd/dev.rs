@@ -16,9 +16,9 @@ use crate::table::{Cell, Keep, Table};
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
-Starts controllers and agents as processes of their own, waits until they work together, and makes \
-the profile `dev` the current one. Run again, it starts what does not run. Ctrl-C stops the processes; \
-containers and state stay until `berth dev down`.
+Starts controllers and agents, waits until they are ready, and switches to the profile `dev`. Running it
+again restarts stopped processes. Ctrl-C stops the processes; containers and state remain until `berth dev
+down`.
 
 Examples:
   berth dev
@@ -35,38 +35,38 @@ pub(crate) struct Dev {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Stop the cluster and remove all of it: containers, state and profile
+    /// Stop the cluster and delete its containers, state and profile
     Down(Place),
-    /// Show its processes; exits with 5 when one does not run
+    /// List the cluster's processes; exits with 5 if one is not running
     Status(Place),
 }
 
 /// Where the state of the cluster is
 #[derive(Clone, Debug, Args)]
 struct Place {
-    /// The directory of its state [default: ~/.config/berth/dev, or dev in $BERTH_HOME]
+    /// State directory [default: ~/.config/berth/dev, or dev in $BERTH_HOME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct Up {
-    /// How many controllers: 1, or 3 to survive the loss of one [default: 1]
+    /// Number of controllers; three tolerate one failure [default: 1]
     #[arg(long, value_name = "1|3", value_parser = odd)]
     controllers: Option<usize>,
-    /// How many agents; they share the host's CPU and memory equally [default: 1]
+    /// Number of agents; they share the host's CPU and memory equally [default: 1]
     #[arg(long, value_name = "COUNT")]
     agents: Option<usize>,
-    /// The availability zones of the agents, in turn [default: a,b,c]
+    /// Availability zones, assigned to agents round robin [default: a,b,c]
     #[arg(long, value_delimiter = ',', value_name = "NAME,...")]
     zones: Vec<String>,
-    /// What runs the containers: docker, or sim, which only pretends to [default: docker]
+    /// Container runtime: docker, or sim to simulate containers [default: docker]
     #[arg(long, value_name = "NAME", value_parser = ["docker", "sim"])]
     runtime: Option<String>,
-    /// The engine's address, as unix:///var/run/docker.sock
+    /// Docker address, such as unix:///var/run/docker.sock
     #[arg(long, env = "DOCKER_HOST", value_name = "URL")]
     docker_host: Option<String>,
-    /// Return when it works, and leave it running
+    /// Run in the background once the cluster is ready
     #[arg(short, long)]
     detach: bool,
     #[command(flatten)]

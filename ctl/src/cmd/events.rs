@@ -21,16 +21,16 @@ Examples:
   berth events -f --service web
   berth events -f -o json | jq -r 'select(.resourceKind == \"task\") | .message'")]
 pub(crate) struct Events {
-    /// Go on showing what happens
+    /// Stream new events
     #[arg(short, long)]
     follow: bool,
-    /// Only of this service
+    /// Filter by service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Only what happened in this time, as 90s, 5m or 1h30m
+    /// Only events newer than this, such as 90s, 5m or 1h30m
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     since: Option<Duration>,
-    /// Of all clusters, and of the controllers themselves
+    /// Include all clusters and controller events
     #[arg(short = 'A', long)]
     all_clusters: bool,
 }

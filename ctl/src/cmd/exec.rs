@@ -20,21 +20,21 @@ const SIGNALLED: u8 = 128;
 /// Run a command in a container of a task
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It ends as the command does, with its exit code. What is piped in is passed on; what is typed is with -i.
+Exits with the command's exit code. Piped input is always forwarded; terminal input needs -i.
 
 Examples:
   berth exec -it 3f2a91c0b7e4 -- sh
   berth exec 3f2a91c0b7e4 -c app -- cat /etc/hosts
   tar c . | berth exec 3f2a91c0b7e4 -- tar x -C /srv")]
 pub(crate) struct Exec {
-    /// The task: id, its beginning, or ARN
+    /// Task ID, ID prefix or ARN
     task: String,
     #[command(flatten)]
     of: Of,
-    /// Pass on what is typed
+    /// Forward terminal input
     #[arg(short, long)]
     interactive: bool,
-    /// Give the command a terminal
+    /// Allocate a pseudo-terminal
     #[arg(short, long)]
     tty: bool,
     /// The command and its arguments

@@ -17,19 +17,19 @@ use crate::view;
 #[command(
     group(ArgGroup::new("what").required(true).args(["task", "run"])),
     after_help = "\
-With --run nothing is started: it tells what would become of a task.
+--run is a dry run: it starts no task.
 
 Examples:
   berth task explain 3f2a91c0b7e4
   berth task explain --run web:7 --placement-constraint 'memberOf=attribute:rack == r1'"
 )]
 pub(crate) struct Task {
-    /// A task that is there: its id, the beginning of it, or its ARN
+    /// ID, ID prefix or ARN of an existing task
     task: Option<String>,
-    /// A task definition that nobody runs yet: family, family:revision or ARN
+    /// Simulate placement of this task definition: family, family:revision or ARN
     #[arg(long, value_name = "TASK_DEFINITION")]
     run: Option<String>,
-    /// What it would belong to [default: family:FAMILY]
+    /// Task group [default: family:FAMILY]
     #[arg(long, value_name = "TEXT", requires = "run")]
     group: Option<String>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order

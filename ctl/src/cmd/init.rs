@@ -16,8 +16,8 @@ use crate::profile::{DEFAULT_PORT, DEFAULT_PROFILE, Profile, Profiles, normalise
 /// Make the keys of a cluster, and a profile for it
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Writes controller.json for the hosts of the controllers, agent.json for those of the agents, \
-admin.json for people, and ca.pem for AWS clients that use TLS. What exists is kept, so it is safe to run again.
+Writes controller.json, agent.json and proxy.json for the servers, admin.json for the administrator, and
+ca.pem for TLS clients. Existing keys are preserved, so it is safe to run again.
 
 Examples:
   berth init                                   for a controller on this host
@@ -28,10 +28,10 @@ Then, on the first controller's host and on each host that is to run tasks:
   berth-controller --identity controller.json --data-dir DIR --advertise c1:7400 --bootstrap
   berth-agent --identity agent.json --data-dir DIR --controllers c1:7400,c2:7400,c3:7400")]
 pub(crate) struct Init {
-    /// Where the files go [default: ~/.config/berth, or $BERTH_HOME]
+    /// Output directory [default: ~/.config/berth, or $BERTH_HOME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Where the controllers are, for the profile
+    /// Controller addresses
     #[arg(long = "endpoint", value_delimiter = ',', value_name = "HOST:PORT,...")]
     endpoint: Vec<String>,
     /// The region in ARNs

@@ -12,35 +12,35 @@ use crate::view;
 /// Access keys: who may call
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
-    /// Make a key for a person, a tool or a pipeline; its secret is shown once
+    /// Create an access key; its secret is shown once
     #[command(after_help = "\
-The same key opens both wires: this command line's, and the API as AWS serves it.
+A key works for the CLI, the console, AWS clients and gRPC (see `berth token`).
 
 Examples:
   berth key create --description 'deploy pipeline'
   AWS_ENDPOINT_URL=http://c1:7402 AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... aws ecs list-clusters")]
     Create {
-        /// What it is for
+        /// Description
         #[arg(long, default_value = "", value_name = "TEXT")]
         description: String,
     },
-    /// Show all keys, without their secrets
+    /// List access keys, without their secrets
     #[command(visible_alias = "ls")]
     List,
-    /// Let a key open nothing until it is enabled again
+    /// Disable an access key
     Disable {
-        /// Its id
+        /// Access key ID
         id: String,
     },
-    /// Let a disabled key open again
+    /// Enable a disabled access key
     Enable {
-        /// Its id
+        /// Access key ID
         id: String,
     },
-    /// Take a key out for good
+    /// Delete an access key permanently
     #[command(visible_alias = "rm")]
     Delete {
-        /// Its id
+        /// Access key ID
         id: String,
     },
 }

@@ -20,19 +20,19 @@ use crate::view::load_balancer::{self as view, Group, Known, Port};
 /// Load balancers: how requests come to services
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-`berth service create NAME --port 8080 --expose 80` makes one for a service. `aws elbv2` changes everything about them.")]
+Create one with `berth service create NAME --port 8080 --expose 80`. Use `aws elbv2` to configure it.")]
 pub(crate) enum LoadBalancer {
-    /// Show load balancers
+    /// List load balancers
     #[command(visible_alias = "ls")]
     List,
-    /// Show everything about load balancers: rules, targets, and why one gets no requests
+    /// Show listeners, rules and target health
     #[command(visible_alias = "get")]
     Describe {
         /// The load balancers
         #[arg(required = true)]
         names: Vec<String>,
     },
-    /// Delete load balancers, and the target groups that nobody else has
+    /// Delete load balancers and their otherwise unused target groups
     #[command(visible_alias = "rm")]
     Delete {
         /// The load balancers

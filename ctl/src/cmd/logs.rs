@@ -17,29 +17,29 @@ use crate::time::parse_duration;
 /// What tasks print
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The log of a service is that of its running tasks; `-f` keeps up with tasks that come and go.
+For a service, shows the logs of its running tasks; `-f` also follows new tasks.
 
 Examples:
   berth logs 3f2a91c0b7e4 --tail 100
   berth logs -f service/web
   berth logs service/web --since 5m -c app -o json")]
 pub(crate) struct Logs {
-    /// Tasks (ids, their beginnings, or ARNs) and services (service/NAME)
+    /// Tasks (ID, ID prefix or ARN) and services (service/NAME)
     #[arg(required = true, value_name = "TASK|service/NAME")]
     targets: Vec<String>,
-    /// Go on showing what is printed
+    /// Stream new log lines
     #[arg(short, long)]
     follow: bool,
-    /// Only the last so many lines of each container
+    /// Number of most recent lines per container
     #[arg(long, value_name = "LINES")]
     tail: Option<u32>,
-    /// Only what was printed in this time, as 90s, 5m or 1h30m
+    /// Only lines newer than this, such as 90s, 5m or 1h30m
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     since: Option<Duration>,
     /// Only this container
     #[arg(short, long, value_name = "NAME")]
     container: Option<String>,
-    /// Put the time before each line
+    /// Show timestamps
     #[arg(short, long)]
     timestamps: bool,
 }

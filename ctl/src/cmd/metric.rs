@@ -33,23 +33,23 @@ Examples:
   berth metrics show CPUUtilization --service web --since 3h
   berth metrics show Orders --namespace shop -d Path=/cart --stat Sum")]
 pub(crate) enum Metric {
-    /// Show which metrics there are
+    /// List metrics
     #[command(visible_alias = "ls")]
     List {
-        /// Only of this namespace
+        /// Filter by namespace
         namespace: Option<String>,
     },
-    /// Draw a metric
+    /// Chart a metric
     #[command(visible_alias = "get", alias = "describe")]
     Show {
-        /// The metric, as CPUUtilization
+        /// Metric name, such as CPUUtilization
         name: String,
         #[command(flatten)]
         of: Of,
-        /// What a column shows of its time: Average, Sum, Minimum, Maximum, SampleCount or p99
+        /// Statistic: Average, Sum, Minimum, Maximum, SampleCount or p99
         #[arg(long, default_value = "Average")]
         stat: String,
-        /// Over this time, as 90m, 3h or 15d
+        /// Time range, such as 90m, 3h or 15d
         #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "1h")]
         since: Duration,
     },
@@ -58,13 +58,13 @@ pub(crate) enum Metric {
 /// Of what a metric is.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Of {
-    /// Of this service
+    /// Service that the metric belongs to
     #[arg(long, value_name = "NAME", conflicts_with = "dimension")]
     service: Option<String>,
     /// The namespace
     #[arg(long, default_value = ECS)]
     namespace: String,
-    /// Its dimensions; without any, metrics of ECS are of the cluster
+    /// Metric dimensions; ECS metrics default to the cluster
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = key_value)]
     dimension: Vec<(String, String)>,
 }

@@ -11,16 +11,16 @@ use crate::view;
 /// Names: how tasks find services
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-Services get names by Service Connect and by registries of AWS Cloud Map: see docs/aws.md.
+Names come from Service Connect and AWS Cloud Map. See docs/service-discovery.md.
 
 Examples:
   berth name list
   berth name resolve api.prod")]
 pub(crate) enum Name {
-    /// Show the names that tasks can ask for
+    /// List the DNS names available to tasks
     #[command(visible_alias = "ls")]
     List,
-    /// Show what tasks are answered that ask for names
+    /// Resolve a DNS name as a task would
     #[command(visible_alias = "describe", alias = "get")]
     Resolve {
         /// The names

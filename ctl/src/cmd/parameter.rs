@@ -15,12 +15,12 @@ use crate::view;
 /// Parameters: values that task definitions refer to
 #[derive(Debug, Subcommand)]
 pub(crate) enum Parameter {
-    /// Set a parameter; a new one is made, and an old value stays in its history
+    /// Create or update a parameter; earlier values remain in its history
     #[command(
         visible_alias = "set",
         after_help = "\
-A task definition refers to it by its name, as `valueFrom` of a secret of a container. The parameter /s3/BUCKET/KEY is the
-file that `environmentFiles` names as arn:aws:s3:::BUCKET/KEY.
+Use the name as `valueFrom` in a container's `secrets`. The `environmentFiles` entry arn:aws:s3:::BUCKET/KEY
+reads the parameter /s3/BUCKET/KEY.
 
 Examples:
   berth parameter put /prod/db/url postgres://db/app
@@ -33,10 +33,10 @@ Examples:
         after_help = "Examples:\n  berth parameter get /prod/db/url\n  berth parameter get /prod/db/url:2"
     )]
     Get {
-        /// Its name; NAME:VERSION for an earlier value
+        /// Parameter name, or NAME:VERSION for an earlier value
         name: String,
     },
-    /// Show parameters, without their values
+    /// List parameters, without their values
     #[command(visible_alias = "ls")]
     List {
         /// Only those below this path
@@ -45,7 +45,7 @@ Examples:
     /// Delete a parameter and its history
     #[command(visible_alias = "rm")]
     Delete {
-        /// Its name
+        /// Parameter name
         name: String,
     },
 }
@@ -53,7 +53,7 @@ Examples:
 /// Set a parameter
 #[derive(Debug, Args)]
 pub(crate) struct Put {
-    /// Its name: a word, or a path such as /prod/db/url
+    /// Parameter name, such as token or /prod/db/url
     name: String,
     /// The value
     #[arg(required_unless_present = "file", conflicts_with = "file")]
@@ -61,10 +61,10 @@ pub(crate) struct Put {
     /// Read the value from a file; `-` is standard input
     #[arg(short, long, value_name = "PATH")]
     file: Option<String>,
-    /// What it is; a SecureString is shown only to those who ask for it
+    /// Parameter type; a SecureString is decrypted only on request
     #[arg(long = "type", value_enum, default_value = "SecureString", value_name = "TYPE")]
     kind: Kind,
-    /// What it is for
+    /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }

@@ -22,19 +22,19 @@ const CONNECTIONS: usize = 64;
 /// Connect ports of this machine with those of a task
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It goes on until it is interrupted.
+Runs until interrupted.
 
 Examples:
   berth port-forward 3f2a91c0b7e4 8080:80
   berth port-forward 3f2a91c0b7e4 5432 :9090
   berth port-forward 3f2a91c0b7e4 5432:db.internal:5432    a host that the task reaches")]
 pub(crate) struct PortForward {
-    /// The task: id, its beginning, or ARN
+    /// Task ID, ID prefix or ARN
     task: String,
-    /// LOCAL:REMOTE, or one number for both; without LOCAL any free port; LOCAL:HOST:REMOTE for a port of another host
+    /// PORT, LOCAL:REMOTE, :REMOTE for any free local port, or LOCAL:HOST:REMOTE to reach another host
     #[arg(required = true, value_name = "LOCAL:REMOTE")]
     ports: Vec<Ports>,
-    /// Where to listen
+    /// Local listen address
     #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
     address: IpAddr,
     #[command(flatten)]

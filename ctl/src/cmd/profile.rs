@@ -14,7 +14,7 @@ use crate::table::{Cell, Keep, Table, Tone};
 /// Profiles: which cluster this command line talks to
 #[derive(Debug, Subcommand)]
 pub(crate) enum Profile {
-    /// Show all profiles; the current one has a star
+    /// List profiles; a star marks the current one
     #[command(visible_alias = "ls")]
     List,
     /// Show one profile, without its secret
@@ -23,14 +23,14 @@ pub(crate) enum Profile {
         /// The profile [default: the current one]
         name: Option<String>,
     },
-    /// Make a profile the current one
+    /// Switch to a profile
     Use {
         /// The profile
         name: String,
     },
-    /// Make a profile, or change what is given of it
+    /// Create or update a profile
     Set(Set),
-    /// Remove a profile; nothing of the cluster is touched
+    /// Remove a profile; the cluster is not affected
     #[command(visible_alias = "rm")]
     Remove {
         /// The profile
@@ -47,7 +47,7 @@ Examples:
 pub(crate) struct Set {
     /// The profile
     name: String,
-    /// Controllers; any of them serves, the next is tried when one does not answer
+    /// Controller addresses; the CLI fails over between them
     #[arg(long = "endpoint", value_delimiter = ',', value_name = "HOST:PORT,...")]
     endpoint: Vec<String>,
     /// The admin.json that `berth init` wrote
@@ -62,10 +62,10 @@ pub(crate) struct Set {
     /// The secret of the access key
     #[arg(long, value_name = "SECRET", requires = "access_key_id")]
     secret_access_key: Option<String>,
-    /// The ECS cluster to work in when none is named
+    /// Default ECS cluster
     #[arg(long, value_name = "NAME")]
     default_cluster: Option<String>,
-    /// The region to work in when none is named
+    /// Default region
     #[arg(long, value_name = "REGION")]
     default_region: Option<String>,
     /// Make it the current profile

@@ -10,9 +10,9 @@ use crate::failure::{Exit, Failure};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  berth ps                        every task that runs or is about to
+  berth ps                        running and pending tasks
   berth ps --service web -o wide
-  berth ps --all                  also those that have stopped
+  berth ps --all                  include stopped tasks
   berth ps -o json | jq '.tasks[].containers[].exitCode'")]
 pub(crate) struct Ps {
     #[command(flatten)]

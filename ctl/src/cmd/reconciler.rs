@@ -10,7 +10,7 @@ use crate::view;
 /// Reconcilers: what keeps things as they should be
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reconciler {
-    /// Show what each did last, and what is waiting
+    /// List reconcilers with their last action and pending work
     #[command(visible_alias = "ls")]
     List,
 }

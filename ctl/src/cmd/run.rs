@@ -27,7 +27,7 @@ mod image;
     after_help = "\
 Exits with the exit code of the container; with 5 when the task could not start. Ctrl-C stops the task.
 
-With --image the task definition run-NAME is registered, or used again when nothing changed.
+--image registers the task definition run-NAME, or reuses it if unchanged.
 
 Examples:
   berth run --image alpine -- echo hello
@@ -42,21 +42,21 @@ pub(crate) struct Run {
     /// An image, instead of a task definition
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// CPU units to reserve: 1024 are a core
+    /// CPU units to reserve (1024 per core)
     #[arg(long, value_name = "UNITS", requires = "image", default_value_t = 0)]
     cpu: i32,
-    /// MiB of memory that it gets at most [default: 128 reserved, no limit]
+    /// Memory limit in MiB [default: 128 reserved, no limit]
     #[arg(long, value_name = "MIB", requires = "image")]
     memory: Option<i32>,
-    /// A port, as CONTAINER or HOST:CONTAINER, with /udp behind it for UDP
+    /// Publish a port: CONTAINER or HOST:CONTAINER, optionally with /udp
     #[arg(short, long, value_parser = syntax::port_mapping, value_name = "PORT", requires = "image")]
     publish: Vec<PortMapping>,
     #[command(flatten)]
     overrides: Overrides,
-    /// Do not wait for it: print its id and exit
+    /// Print the task ID and exit without waiting
     #[arg(short, long)]
     detach: bool,
-    /// Stop it after this time and exit with 4
+    /// Stop the task after this time and exit with 4
     #[arg(long, value_parser = parse_duration, value_name = "TIME", conflicts_with = "detach")]
     timeout: Option<Duration>,
     /// The launch type
@@ -71,7 +71,7 @@ pub(crate) struct Run {
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
-    /// Let commands be run in it: `berth exec`, and ExecuteCommand
+    /// Allow `berth exec` and ExecuteCommand
     #[arg(long)]
     enable_execute_command: bool,
     #[command(flatten)]

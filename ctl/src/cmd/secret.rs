@@ -15,16 +15,16 @@ use crate::view;
 /// Secrets: values that task definitions refer to, with versions
 #[derive(Debug, Subcommand)]
 pub(crate) enum Secret {
-    /// Make a secret
+    /// Create a secret
     #[command(after_help = "\
-A task definition refers to it by the ARN that this prints, as `valueFrom` of a secret of a container; ARN:KEY:: is one
-member of a value that is a JSON document. A secret with username and password is what `repositoryCredentials` names.
+Use the printed ARN as `valueFrom` in a container's `secrets`. ARN:KEY:: selects one field of a JSON value.
+A secret with username and password fields can be used as `repositoryCredentials`.
 
 Examples:
   berth secret create db '{\"username\":\"app\",\"password\":\"s3cret\"}'
   berth secret create tls-key --file key.pem --description 'of the front'")]
     Create(Create),
-    /// Give a secret another value; the one before stays at the stage AWSPREVIOUS
+    /// Store a new value; the previous one gets the stage AWSPREVIOUS
     #[command(visible_alias = "set")]
     Put {
         /// Name or ARN
@@ -36,26 +36,26 @@ Examples:
     Get {
         /// Name or ARN
         name: String,
-        /// The value at this stage
+        /// Version stage to read
         #[arg(long, value_name = "STAGE")]
         stage: Option<String>,
     },
-    /// Show secrets, without their values
+    /// List secrets, without their values
     #[command(visible_alias = "ls")]
     List {
-        /// Also those that are deleted and can be restored
+        /// Include secrets scheduled for deletion
         #[arg(long)]
         all: bool,
     },
-    /// Delete a secret; it can be restored for a while
+    /// Schedule a secret for deletion
     #[command(visible_alias = "rm")]
     Delete {
         /// Name or ARN
         name: String,
-        /// For how many days it can be restored
+        /// Recovery window in days
         #[arg(long, value_name = "DAYS", conflicts_with = "force")]
         recovery_days: Option<i64>,
-        /// At once, for good
+        /// Delete immediately, without a recovery window
         #[arg(long)]
         force: bool,
     },
@@ -69,11 +69,11 @@ Examples:
 /// Make a secret
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its name
+    /// Secret name
     name: String,
     #[command(flatten)]
     value: Value,
-    /// What it is for
+    /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }

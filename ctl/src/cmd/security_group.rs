@@ -14,38 +14,38 @@ use crate::view;
 /// Security groups: who may talk to tasks with addresses of their own
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecurityGroup {
-    /// Make a group, which lets nothing in and everything out
+    /// Create a group that denies all ingress and allows all egress
     #[command(after_help = "\
-Tasks in network mode awsvpc name groups by their ids or their names. A group that nobody made restricts nothing.
+awsvpc tasks refer to groups by ID or name. A group that does not exist restricts nothing.
 
 Examples:
   berth security-group create web
   berth security-group authorize web --ingress --protocol tcp --port 80
   berth security-group authorize db --ingress --protocol tcp --port 5432 --from web")]
     Create {
-        /// Its name
+        /// Group name
         name: String,
-        /// What it is for
+        /// Description
         #[arg(long, default_value = "", value_name = "TEXT")]
         description: String,
-        /// The id to give it, for tasks that name one already
+        /// Use this group ID, for tasks that already refer to it
         #[arg(long, default_value = "", value_name = "SG-ID")]
         id: String,
     },
-    /// Let something through
+    /// Add a rule that allows traffic
     Authorize(Change),
-    /// Let something through no longer
+    /// Revoke a rule
     Revoke(Change),
     /// Show groups and their rules
     #[command(visible_alias = "ls", alias = "list")]
     Describe {
-        /// Ids or names; all groups when there are none
+        /// Group IDs or names [default: all groups]
         groups: Vec<String>,
     },
-    /// Take out a group that no task and no rule names
+    /// Delete a group that no task or rule refers to
     #[command(visible_alias = "rm")]
     Delete {
-        /// Id or name
+        /// Group ID or name
         group: String,
     },
 }
@@ -53,12 +53,12 @@ Examples:
 /// A rule of a group
 #[derive(Debug, Args)]
 pub(crate) struct Change {
-    /// Id or name of the group
+    /// Group ID or name
     group: String,
-    /// Of what comes to its tasks
+    /// Inbound rule
     #[arg(long, required_unless_present = "egress", conflicts_with = "egress")]
     ingress: bool,
-    /// Of what goes from its tasks
+    /// Outbound rule
     #[arg(long)]
     egress: bool,
     /// tcp, udp, icmp or all
@@ -67,10 +67,10 @@ pub(crate) struct Change {
     /// A port, or a range such as 8000-8010 [default: all]
     #[arg(long, value_name = "PORT", value_parser = ports)]
     port: Option<(u32, u32)>,
-    /// The other end: addresses such as 10.0.0.0/8, or the tasks of a group
+    /// Source or destination: a CIDR block such as 10.0.0.0/8, or a security group
     #[arg(long, alias = "to", default_value = "0.0.0.0/0", value_name = "CIDR|GROUP")]
     from: String,
-    /// What it is for
+    /// Description
     #[arg(long, default_value = "", value_name = "TEXT")]
     description: String,
 }

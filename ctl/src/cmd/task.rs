@@ -24,51 +24,51 @@ pub(crate) use network::Network;
 /// Tasks: running instances of a task definition
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// Run tasks where there is room; `berth run` also waits for one and shows what it prints
+    /// Run tasks in the background; use `berth run` to wait for the output
     Run(launch::Run),
     /// Start tasks on instances of your choice
     Start(launch::Start),
-    /// Show tasks
+    /// List tasks
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show everything about tasks
+    /// Show task details
     #[command(visible_alias = "get")]
     Describe {
-        /// The tasks: ids, their beginnings, or ARNs
+        /// Task IDs, ID prefixes or ARNs
         #[arg(required = true)]
         tasks: Vec<String>,
     },
-    /// Stop tasks; a service replaces its own
+    /// Stop tasks; service tasks are replaced
     #[command(visible_alias = "rm")]
     Stop(Stop),
-    /// Wait until tasks run, or have stopped
+    /// Wait until tasks are running or stopped
     Wait(wait::Wait),
-    /// What the containers of a task use
+    /// Show a task's resource usage
     #[command(visible_alias = "top")]
     Usage(usage::Usage),
-    /// Why a task is where it is, or why it would find no place
+    /// Explain a task's placement, or why it cannot be placed
     Explain(super::explain::Task),
 }
 
 /// Which tasks
 #[derive(Debug, Default, Args)]
 pub(crate) struct List {
-    /// Only of this service
+    /// Filter by service
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
-    /// Only of this task definition family
+    /// Filter by task definition family
     #[arg(long, value_name = "NAME")]
     family: Option<String>,
-    /// Only on this container instance
+    /// Filter by container instance
     #[arg(long, value_name = "ID")]
     instance: Option<String>,
-    /// Only started by this
+    /// Filter by startedBy
     #[arg(long, value_name = "TEXT")]
     started_by: Option<String>,
-    /// Only of this launch type
+    /// Filter by launch type
     #[arg(long, value_parser = launch_type, value_name = "TYPE")]
     launch_type: Option<LaunchType>,
-    /// Also the tasks that have stopped, as long as they are kept
+    /// Include stopped tasks
     #[arg(short, long)]
     all: bool,
 }
@@ -76,10 +76,10 @@ pub(crate) struct List {
 /// Stop tasks
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
-    /// The tasks: ids, their beginnings, or ARNs
+    /// Task IDs, ID prefixes or ARNs
     #[arg(required = true)]
     tasks: Vec<String>,
-    /// Why; shown with the stopped task
+    /// Reason to record on the stopped task
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }

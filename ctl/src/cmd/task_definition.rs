@@ -28,18 +28,18 @@ pub(crate) enum TaskDefinition {
     /// Register a revision from a file
     #[command(visible_alias = "create")]
     Register(Register),
-    /// Show everything about a task definition
+    /// Show task definition details
     #[command(visible_alias = "get")]
     Describe {
         /// family (its newest active revision), family:revision, or ARN
         name: String,
     },
-    /// Show revisions
+    /// List revisions
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show families
+    /// List families
     Families(Families),
-    /// Deregister revisions: what runs goes on, nothing new starts
+    /// Deregister revisions; running tasks are not affected
     Deregister {
         /// family:revision or ARN
         #[arg(required = true)]
@@ -53,9 +53,9 @@ pub(crate) enum TaskDefinition {
 /// Show revisions
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only of this family
+    /// Filter by family
     family: Option<String>,
-    /// Only of this status: active, inactive or delete_in_progress
+    /// Filter by status: active, inactive or delete_in_progress
     #[arg(long, value_parser = status, default_value = "active")]
     status: TaskDefinitionStatus,
 }
@@ -63,7 +63,7 @@ pub(crate) struct List {
 /// Show families
 #[derive(Debug, Args)]
 pub(crate) struct Families {
-    /// Only those that begin like this
+    /// Filter by name prefix
     prefix: Option<String>,
     /// Only those with a revision of this status: active, inactive or all
     #[arg(long, value_parser = family_status, default_value = "active")]

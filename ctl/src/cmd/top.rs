@@ -20,7 +20,7 @@ const CLEAR_BELOW: &str = "\u{1b}[J";
 /// How busy everything is, as it changes
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Processors are counted in CPU units, 1024 to a core. What is used stands beside what is reserved.
+Shows usage beside reservations. CPU is in CPU units (1024 per core).
 
 Examples:
   berth top
@@ -29,7 +29,7 @@ Examples:
 pub(crate) struct Top {
     /// Only the tasks of these services
     services: Vec<String>,
-    /// Show it once, and end
+    /// Print once and exit
     #[arg(long)]
     once: bool,
 }

@@ -94,5 +94,5 @@ async fn help_names_the_exit_codes() {
     let home = tempfile::tempdir().expect("a directory");
     let ran = crate::run_in(home.path(), "--help").await;
     assert_eq!(ran.code, 0);
-    assert!(ran.stdout.contains("Exit codes:\n  0  done\n  1  the cluster refused"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("Exit codes:\n  0  success\n  1  the cluster rejected"), "{}", ran.stdout);
 }

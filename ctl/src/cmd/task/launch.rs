@@ -26,10 +26,10 @@ const RUN_AT_ONCE: u32 = 10;
 /// What is different from the task definition
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Overrides {
-    /// An environment variable, as NAME=VALUE; a bare NAME takes its value from here
+    /// Environment variable as NAME=VALUE, or NAME to use the local value
     #[arg(short, long = "env", value_parser = syntax::environment, value_name = "NAME=VALUE")]
     pub(crate) environment: Vec<KeyValuePair>,
-    /// The container that variables and command are for [default: the first essential one]
+    /// Container to which the environment and command apply [default: the first essential one]
     #[arg(long, value_name = "NAME")]
     pub(crate) container: Option<String>,
     /// The command, after --
@@ -40,13 +40,13 @@ pub(crate) struct Overrides {
 /// Waiting for a place
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Queue {
-    /// Wait for a place when there is none, instead of failing
+    /// Queue the task if there is no capacity, instead of failing
     #[arg(long)]
     queue: bool,
-    /// Before those of a lower one, from -1000 to 1000 [default: 0]
+    /// Queue priority from -1000 to 1000; higher starts first [default: 0]
     #[arg(long, requires = "queue", allow_hyphen_values = true, value_name = "N")]
     priority: Option<i32>,
-    /// Give it up after so long without a place [default: never]
+    /// Stop the task if it is still queued after this time [default: never]
     #[arg(long, requires = "queue", value_parser = parse_duration, value_name = "TIME")]
     queue_timeout: Option<Duration>,
 }
@@ -62,15 +62,15 @@ Examples:
 pub(crate) struct Run {
     /// The task definition: family, family:revision or ARN
     task_definition: String,
-    /// How many
+    /// Number of tasks
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
     #[command(flatten)]
     overrides: Overrides,
-    /// What the task belongs to, for placement [default: family:FAMILY]
+    /// Task group, used for placement [default: family:FAMILY]
     #[arg(long, value_name = "TEXT")]
     group: Option<String>,
-    /// Who started it
+    /// Value of the task's startedBy field
     #[arg(long, value_name = "TEXT")]
     started_by: Option<String>,
     /// The launch type
@@ -85,7 +85,7 @@ pub(crate) struct Run {
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
-    /// Let commands be run in it: `berth exec`, and ExecuteCommand
+    /// Allow `berth exec` and ExecuteCommand
     #[arg(long)]
     enable_execute_command: bool,
     #[command(flatten)]
@@ -99,21 +99,21 @@ pub(crate) struct Run {
 pub(crate) struct Start {
     /// The task definition: family, family:revision or ARN
     task_definition: String,
-    /// The container instances: ids, their beginnings, or ARNs
+    /// Instance IDs, ID prefixes or ARNs
     #[arg(long = "instance", required = true, value_delimiter = ',', value_name = "ID,...")]
     instances: Vec<String>,
     #[command(flatten)]
     overrides: Overrides,
-    /// What the task belongs to [default: family:FAMILY]
+    /// Task group [default: family:FAMILY]
     #[arg(long, value_name = "TEXT")]
     group: Option<String>,
-    /// Who started it
+    /// Value of the task's startedBy field
     #[arg(long, value_name = "TEXT")]
     started_by: Option<String>,
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
-    /// Let commands be run in it: `berth exec`, and ExecuteCommand
+    /// Allow `berth exec` and ExecuteCommand
     #[arg(long)]
     enable_execute_command: bool,
     #[command(flatten)]

@@ -9,7 +9,7 @@ const ANY_SUBNET: &str = "default";
 /// The network of tasks in network mode awsvpc
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Network {
-    /// A subnet; it is kept and shown, and says nothing else
+    /// Subnet ID. Berth's own subnets select an availability zone; other IDs do not affect placement
     #[arg(long = "subnet", value_name = "NAME")]
     subnets: Vec<String>,
     /// A security group, by id or name; see `berth security-group`

@@ -14,15 +14,15 @@ use crate::view;
 /// What the containers of a task use; an hour of it is kept on the host
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Processors are counted in CPU units, 1024 to a core. `-o json` shows every sample.
+CPU is in CPU units (1024 per core). `-o json` shows every sample.
 
 Examples:
   berth task usage 3f2a91c0b7e4
   berth task usage 3f2a91c0b7e4 --since 5m -o json")]
 pub(crate) struct Usage {
-    /// The task: its id, the beginning of it, or its ARN
+    /// Task ID, ID prefix or ARN
     task: String,
-    /// Over this time, as 90s, 5m or 1h
+    /// Time range, such as 90s, 5m or 1h
     #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "1h")]
     since: Duration,
 }

@@ -17,18 +17,18 @@ use crate::wait::POLL;
 /// Wait until tasks run, or have stopped
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exits with 4 when the time is over, and with 5 when a task stopped that was to run.
+Exits with 4 on timeout, and with 5 if a task stops while waiting for it to run.
 
 Example:
   berth task wait $(berth task run web -o name) --for running --timeout 60s")]
 pub(crate) struct Wait {
-    /// The tasks: ids, their beginnings, or ARNs
+    /// Task IDs, ID prefixes or ARNs
     #[arg(required = true)]
     tasks: Vec<String>,
-    /// What to wait for
+    /// Status to wait for
     #[arg(long = "for", value_enum, default_value = "running", value_name = "STATUS")]
     goal: Goal,
-    /// How long at most
+    /// Maximum time to wait
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     timeout: Duration,
 }

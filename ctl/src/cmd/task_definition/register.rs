@@ -12,8 +12,8 @@ use crate::syntax;
 /// Register a revision from a file
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file is JSON as AWS writes it, or the same as YAML. What `describe -o json` prints is taken as \
-well. A member that the API does not know is an error.
+Accepts ECS's JSON format, the same in YAML, or the output of `describe -o json`. Unknown fields are
+rejected.
 
 Examples:
   berth task-definition register -f web.json
@@ -26,7 +26,7 @@ pub(crate) struct Register {
     /// Register it under this family instead
     #[arg(long, value_name = "NAME")]
     family: Option<String>,
-    /// The image of one container instead of the file's
+    /// Override a container's image
     #[arg(long = "image", value_parser = syntax::key_value, value_name = "CONTAINER=IMAGE")]
     images: Vec<(String, String)>,
     /// A tag, added to the file's
