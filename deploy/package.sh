@@ -49,7 +49,7 @@ assemble() {
     "$usr/bin/berth" completion fish >"$usr/share/fish/vendor_completions.d/berth.fish"
     deploy/debian/manuals.sh "$usr/bin" "$usr/share/man"
     # Where they are in the source, so that their links lead somewhere.
-    cp --recursive --parents ./*.md docs deploy/README.md deploy/demo deploy/prometheus "$usr/share/doc/berth/"
+    cp --recursive --parents ./*.md docs deploy/README.md deploy/demo deploy/examples deploy/prometheus proto/berth "$usr/share/doc/berth/"
 }
 
 changelog() {

@@ -258,11 +258,16 @@ impl Api {
     /// Everything that is served on one port: the API, health, reflection, and `others` (agents' sessions, peers),
     /// behind the same layers. The layer added last runs first.
     pub fn routes(&self, others: Routes) -> Result<Routes, Error> {
-        let reflection = tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(DESCRIPTOR_SET)
-            .build_v1()?;
+        let reflection = || {
+            tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(DESCRIPTOR_SET)
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+                .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
+        };
         let health = HealthServer::new(HealthService::from_health_reporter(self.health.clone()));
-        let routes = self.add_handlers(others).add_service(health).add_service(reflection);
+        let routes = self.add_handlers(others).add_service(health);
+        // Some clients, including Python's, only know v1alpha.
+        let routes = routes.add_service(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
         let router = routes
             .into_axum_router()
             .layer(from_fn(trace::trace))

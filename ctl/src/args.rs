@@ -187,6 +187,8 @@ pub(crate) enum Command {
     /// Manage access keys
     #[command(subcommand, alias = "keys")]
     Key(cmd::key::Key),
+    /// Print a bearer token for the gRPC API
+    Token(cmd::token::Token),
     /// Inspect the controller's reconcilers
     #[command(subcommand, alias = "reconcilers")]
     Reconciler(cmd::reconciler::Reconciler),

@@ -35,6 +35,7 @@ pub(crate) mod security_group;
 pub(crate) mod service;
 pub(crate) mod task;
 pub(crate) mod task_definition;
+pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod up;
 pub(crate) mod volume;
@@ -64,6 +65,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Controller(controller) => Box::pin(controller.run(context)).await,
         Command::Backup(backup) => Box::pin(backup.run(context)).await,
         Command::Key(key) => Box::pin(key.run(context)).await,
+        Command::Token(token) => token.run(context),
         Command::Parameter(parameter) => Box::pin(parameter.run(context)).await,
         Command::Secret(secret) => Box::pin(secret.run(context)).await,
         Command::LoadBalancer(balancer) => Box::pin(balancer.run(context)).await,

@@ -23,6 +23,9 @@ pub const METADATA: &str = "authorization";
 /// How far the clocks of two hosts may differ.
 pub const LEEWAY: Duration = Duration::from_secs(60);
 
+/// The longest lifetime that [`verify`] accepts, apart from [`LEEWAY`]. It limits the use of a leaked token.
+pub const MAX_LIFETIME: Duration = Duration::from_secs(300);
+
 const SCHEME: &str = "Bearer ";
 
 /// What a token says. Times are in seconds since the Unix epoch.
@@ -49,11 +52,24 @@ pub struct Claims {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request carries no token.
-    #[error("the request carries no bearer token")]
+    #[error(
+        "the request has no bearer token: send `authorization: Bearer TOKEN`, with a token from `berth token`"
+    )]
     Missing,
     /// It is not a token of this kind.
-    #[error("the token is malformed")]
+    #[error("the token is malformed: expected a JWT signed with HS256, as printed by `berth token`")]
     Malformed,
+    /// A claim or header field is missing or has the wrong type.
+    #[error(
+        "the token is invalid: {0}; it needs the string claims iss and jti, and the integer claims iat, nbf and exp"
+    )]
+    Invalid(String),
+    /// It is valid for longer than [`MAX_LIFETIME`].
+    #[error("the token's lifetime is {lifetime_s} seconds; the maximum is {}", MAX_LIFETIME.as_secs())]
+    Lifetime {
+        /// From its creation to its expiry.
+        lifetime_s: i64,
+    },
     /// It was not signed with this secret.
     #[error("the token's signature does not match")]
     Signature,
@@ -89,7 +105,7 @@ pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) 
 /// The access key that `token` claims to be of. Nothing is verified: it serves to find the secret.
 pub fn access_key_id(token: &str) -> Result<String, Error> {
     let decoded = jsonwebtoken::dangerous::insecure_decode::<Claims>(token);
-    decoded.map(|decoded| decoded.claims.access_key_id).map_err(|_malformed| Error::Malformed)
+    decoded.map(|decoded| decoded.claims.access_key_id).map_err(|error| refusal(&error))
 }
 
 /// Checks the signature in constant time, then the validity, and returns what the token says.
@@ -103,6 +119,11 @@ pub fn verify(token: &str, secret: &str, now_unix_ms: i64) -> Result<Claims, Err
     }
     if now.saturating_add(leeway) < claims.not_before {
         return Err(Error::Early { early_s: claims.not_before.saturating_sub(now) });
+    }
+    // A creation time in the future must not extend the token's validity.
+    let lifetime_s = claims.expires_at.saturating_sub(claims.issued_at.min(now));
+    if lifetime_s > seconds(MAX_LIFETIME) + leeway {
+        return Err(Error::Lifetime { lifetime_s });
     }
     Ok(claims)
 }
@@ -127,6 +148,7 @@ fn signature_only() -> Validation {
 fn refusal(error: &jsonwebtoken::errors::Error) -> Error {
     match error.kind() {
         jsonwebtoken::errors::ErrorKind::InvalidSignature => Error::Signature,
+        jsonwebtoken::errors::ErrorKind::Json(cause) if cause.is_data() => Error::Invalid(cause.to_string()),
         _ => Error::Malformed,
     }
 }
@@ -170,6 +192,38 @@ mod tests {
         assert_eq!(after(-61), Err(Error::Early { early_s: 61 }));
         assert_eq!(after(359), Ok(()));
         assert_eq!(after(360), Err(Error::Expired { expired_s: 60 }));
+    }
+
+    fn signed(claims: &serde_json::Value) -> String {
+        jsonwebtoken::encode(&Header::default(), claims, &EncodingKey::from_secret(b"secret")).unwrap()
+    }
+
+    #[test]
+    fn a_long_lived_token_is_rejected() {
+        let now = NOW / 1_000;
+        let rows = [
+            (now, now + 360, None),
+            (now, now + 361, Some(361)),
+            (now + 86_000, now + 86_300, Some(86_300)),
+            (now - 3_600, now + 10, Some(3_610)),
+            (i64::MIN, i64::MAX, Some(i64::MAX)),
+        ];
+        for (iat, exp, lifetime) in rows {
+            let token =
+                signed(&serde_json::json!({"iss": "a", "jti": "b", "iat": iat, "nbf": now, "exp": exp}));
+            let expected = lifetime.map(|lifetime_s| Error::Lifetime { lifetime_s });
+            assert_eq!(verify(&token, "secret", NOW).err(), expected);
+        }
+    }
+
+    #[test]
+    fn a_missing_claim_is_named() {
+        for claim in ["iss", "iat", "nbf", "exp", "jti"] {
+            let mut claims = serde_json::to_value(verify(&token(), "secret", NOW).unwrap()).unwrap();
+            claims.as_object_mut().unwrap().remove(claim);
+            let message = access_key_id(&signed(&claims)).unwrap_err().to_string();
+            assert!(message.contains(&format!("missing field `{claim}`")), "{message}");
+        }
     }
 
     #[test]

@@ -240,10 +240,12 @@ fn unauthenticated(reason: &Unauthenticated) -> Status {
         Unauthenticated::Token(token::Error::Missing) | Unauthenticated::NoPrincipal => {
             "MissingAuthenticationTokenException"
         }
-        Unauthenticated::Token(token::Error::Malformed) => "IncompleteSignatureException",
-        Unauthenticated::Token(token::Error::Signature | token::Error::Early { .. }) => {
-            "InvalidSignatureException"
+        Unauthenticated::Token(token::Error::Malformed | token::Error::Invalid(_)) => {
+            "IncompleteSignatureException"
         }
+        Unauthenticated::Token(
+            token::Error::Signature | token::Error::Early { .. } | token::Error::Lifetime { .. },
+        ) => "InvalidSignatureException",
         Unauthenticated::Token(token::Error::Expired { .. }) | Unauthenticated::SessionExpired => {
             "ExpiredTokenException"
         }

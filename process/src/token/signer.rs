@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::{region, telemetry};
 
 /// How long a token is valid. Longer than any call takes to start, short enough that a stolen one is soon useless.
-const LIFE: Duration = Duration::from_secs(300);
+const LIFE: Duration = super::MAX_LIFETIME;
 
 /// A tonic interceptor that adds a token to every request, and the current trace. A token is used again until half
 /// its life is over. Clones share it.
