@@ -36,6 +36,8 @@ TOOLS
     [ "$FOR" = tests ] || return 0
     cat <<'TOOLS'
 git git
+faketime faketime
+jq jq
 tc iproute2
 musl-gcc musl-tools
 nsenter util-linux

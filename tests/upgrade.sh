@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three controllers and an agent of an earlier commit are replaced one by one by those of this clone, while a client goes on
-# writing:   upgrade.sh [COMMIT]   (4e39740, the first that has to be upgraded from)
+# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; format 2 is f66c109)
 # Ends with 1 when a call fails, or when something is not there afterwards.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,6 +19,7 @@ die() {
 
 build() {
     [ -x "$OLD/debug/berth-controller" ] && return
+    command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold"
     rm -rf "$OLD/source"
     git worktree prune
     git worktree add --quiet --detach "$OLD/source" "$COMMIT"
@@ -33,6 +34,8 @@ await() { local what=$1 end=$((SECONDS + 60)); shift; until "$@"; do [ $SECONDS 
 berth() { "$NEW/berth" "$@"; }
 are_voters() { [ "$(berth controller list --output json | grep -c '"reachable": true')" = 3 ]; }
 runs() { [ "$(berth task list --output json | grep -c '"lastStatus": "RUNNING"')" -ge 6 ]; }
+level_raises() { cat "$DIR"/controller-*.log | grep -c 'every controller understands what is new' || true; }
+level_was_raised() { [ "$(level_raises)" -gt "$RAISED" ]; }
 
 # `controller PROGRAMS NUMBER`
 controller() {
@@ -73,6 +76,8 @@ berth task-definition register --file "$DIR/web.json" --quiet >/dev/null
 berth service create web --task-definition web --desired-count 6 --quiet >/dev/null
 await "the service runs" runs
 
+# Earlier controllers may have raised the feature level too.
+RAISED=$(level_raises)
 write &
 WRITER=$!
 for number in 3 2 1; do
@@ -88,5 +93,5 @@ wait "$WRITER"
 [ ! -s "$DIR/failed" ] || die "$(wc -l <"$DIR/failed") of $CLUSTERS calls failed: $(head -n 3 "$DIR/errors")"
 await "the service runs" runs
 [ "$(berth cluster list --output name | grep -c '^c')" = $CLUSTERS ] || die "clusters are missing: $(berth cluster list --output name)"
-await "the controllers use what is new" grep -q 'every controller understands what is new' "$DIR"/controller-*.log
+await "the controllers use what is new" level_was_raised
 echo "$CLUSTERS calls while three controllers and an agent were replaced, none failed"

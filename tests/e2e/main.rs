@@ -19,6 +19,8 @@ mod express;
 mod faults;
 mod files;
 mod format_1;
+mod format_2;
+mod formats;
 mod hooks;
 mod hosts;
 mod images;

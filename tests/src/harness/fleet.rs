@@ -31,7 +31,7 @@ use super::hosts::Hosts;
 use super::log_scan;
 use super::slot::{Slot, Turn};
 
-pub use builder::{Builder, NETWORK};
+pub use builder::{Builder, NETWORK, unpack};
 pub use called::{Calls, HOST};
 pub use deploy::{HookTarget, ServiceSpec};
 pub use named::{Asked, Asking, asked};

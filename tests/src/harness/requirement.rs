@@ -105,6 +105,25 @@ pub fn require_aws_clients() -> Option<PathBuf> {
     met("the AWS clients (`make setup`)", || python.is_some()).then(|| python.clone())?
 }
 
+/// The Python of the gRPC examples and grpcurl, which are installed if missing. The examples also need Go and jq.
+pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
+    let install = || {
+        output(Command::new("go").arg("version")).ok()?;
+        output(Command::new("jq").arg("--version")).ok()?;
+        let venv = script("venv.sh", &["grpc-clients", "deploy/examples/grpc/python/requirements.txt"])?;
+        Some((venv.join("bin/python"), script("conda-program.sh", &["grpcurl", "grpcurl"])?))
+    };
+    let clients = install();
+    met("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
+}
+
+/// Whether programs can be run with a shifted clock.
+pub fn require_faketime() -> bool {
+    met("faketime (`deploy/setup.sh tests`)", || {
+        output(Command::new("faketime").args(["now", "true"])).is_ok()
+    })
+}
+
 /// A folder with AWS's session-manager-plugin. It is built when it is missing.
 pub fn require_session_plugin() -> Option<PathBuf> {
     let folder = script("go-program.sh", &["session-manager-plugin"]);

@@ -339,7 +339,10 @@ fn init(dir: &Path, controllers: &[String]) -> Result<AdminIdentity> {
 }
 
 /// Takes one folder out of an archive.
-fn unpack(archive: &Path, folder: &str, to: &Path) -> Result<()> {
+///
+/// # Errors
+/// When the archive does not have it.
+pub fn unpack(archive: &Path, folder: &str, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(archive).arg("-C").arg(to).args(["--strip-components=1", "--no-same-owner", folder]);

@@ -1,0 +1,111 @@
+//! Checks that the tests of all earlier formats share.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use berth_tests::harness::binary;
+use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::wait::until;
+use serde_json::Value;
+
+use super::SOON;
+
+/// What was asked then.
+const ASKED: [(&str, &[&str]); 6] = [
+    ("task-definition.json", &["task-definition", "describe", "web:1"]),
+    ("parameter.json", &["parameter", "get", "/prod/db"]),
+    ("secret.json", &["secret", "get", "token"]),
+    ("security-groups.json", &["security-group", "list"]),
+    ("service.json", &["service", "describe", "web"]),
+    ("clusters.json", &["cluster", "list"]),
+];
+
+/// Members that say how things are now.
+const OF_NOW: [&str; 8] = [
+    "events",
+    "runningCount",
+    "pendingCount",
+    "runningTasksCount",
+    "pendingTasksCount",
+    "rolloutState",
+    "rolloutStateReason",
+    "updatedAt",
+];
+
+/// The name of a format's folder in `tests/fixtures`.
+pub(crate) struct Format(pub(crate) &'static str);
+
+// === impl Format ===
+
+impl Format {
+    /// The CLI still prints everything that it printed for this data.
+    pub(crate) async fn check_cli_output(&self, fleet: &Fleet) {
+        until("it serves", SOON, async || fleet.api().cluster().await.map(drop)).await;
+        for (name, asked) in ASKED {
+            let then: Value = serde_json::from_str(&self.text(name)).expect("the fixture is JSON");
+            let now = fleet.berth_json(asked).await.expect("the command succeeds");
+            lacks_nothing(name, &then, &now).expect("nothing is lost");
+        }
+    }
+
+    /// The binaries still have every flag and environment variable.
+    pub(crate) fn check_flags(&self, programs: &[&str]) {
+        for program in programs {
+            let help = Command::new(binary::path(program).expect("it is built")).arg("--help").output();
+            let now = words(&String::from_utf8_lossy(&help.expect("it runs").stdout));
+            let then = words(&self.text(&format!("{program}.help")));
+            let gone: Vec<_> = then.difference(&now).collect();
+            assert!(then.len() > 20 && gone.is_empty(), "{program} no longer has {gone:?}");
+        }
+    }
+
+    /// The schema still has every field number: old clients send them, and they are on disk.
+    pub(crate) fn check_field_numbers(&self) {
+        let lock = std::fs::read_to_string(root().join("tests/tidy/proto.lock")).expect("it is checked in");
+        let now: BTreeSet<&str> = lock.lines().collect();
+        let then = self.text("proto.lock");
+        let gone: Vec<_> = then.lines().filter(|line| !now.contains(line)).collect();
+        assert!(gone.is_empty(), "the schema no longer has {gone:?}");
+    }
+
+    pub(crate) fn text(&self, name: &str) -> String {
+        std::fs::read_to_string(self.file(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        root().join("tests/fixtures").join(self.0).join(name)
+    }
+}
+
+/// Every member of `then` is in `now`, with its value.
+pub(crate) fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => {
+            for (name, value) in then.iter().filter(|(name, _)| !OF_NOW.contains(&name.as_str())) {
+                lacks_nothing(&format!("{path}.{name}"), value, now.get(name).unwrap_or(&Value::Null))?;
+            }
+        }
+        (Value::Array(then), Value::Array(now)) => {
+            ensure!(then.len() == now.len(), "{path}: {} of {}", now.len(), then.len());
+            for (at, (then, now)) in then.iter().zip(now).enumerate() {
+                lacks_nothing(&format!("{path}[{at}]"), then, now)?;
+            }
+        }
+        _ => ensure!(then == now, "{path} was {then}, and is {now}"),
+    }
+    Ok(())
+}
+
+/// Flags and variables of the environment in a help text.
+fn words(help: &str) -> BTreeSet<String> {
+    let is_word =
+        |word: &&str| word.starts_with("--") || word.starts_with("BERTH_") || word.starts_with("OTEL_");
+    let words = help.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-' && letter != '_');
+    words.filter(is_word).map(str::to_owned).collect()
+}
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..")
+}
