@@ -97,6 +97,7 @@ sum() { awk -v word="$1" '/^test result:/ { for (i = 2; i <= NF; i++) if ($i ~ "
 slowest() { sed -nE 's/^test (.*) \.\.\. .*<([0-9.]+)s>$/\2 \1/p' "$OUTPUT" | sort -rn | head -n 20 | awk '{ printf "%7.1f s  %s\n", $1, $2 }'; }
 
 [ $# != 0 ] || step formatting cargo fmt --all --check
+[ $# != 0 ] || step 'Python, shell and JavaScript lints' tests/lint.sh
 tests/dependencies.sh restore
 if step 'lints and building' cargo build "${WORKSPACE[@]}" --all-targets; then
     tests/dependencies.sh keep

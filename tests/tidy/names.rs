@@ -5,28 +5,8 @@ use super::assert_clean;
 use super::files::{SourceFile, rust};
 use super::lexer::{Token, is_word, tokens};
 
-const BANNED: [&str; 19] = [
-    "node", "nodes", "pod", "pods", "job", "jobs", "replica", "replicas", "worker", "workers", "master",
-    "manager", "helper", "helpers", "util", "utils", "misc", "info", "data",
-];
+const BANNED: [&str; 9] = ["pod", "pods", "master", "manager", "helper", "helpers", "util", "utils", "misc"];
 const BANNED_PREFIXES: [&str; 3] = ["handle_", "process_", "do_"];
-
-/// Names that somebody else gave, and the reason.
-const ALLOWED: [(&str, &str); 13] = [
-    ("Data", "what http calls the pieces of a body"),
-    ("Node", "openraft's type configuration"),
-    ("NodeId", "openraft's type configuration"),
-    ("Replica", "SchedulingStrategy's value in ECS"),
-    ("REPLICA", "SchedulingStrategy's value in ECS"),
-    ("data_dir", "the flag's name in every daemon"),
-    ("data_type", "DataType in SSM"),
-    ("get_metric_data", "GetMetricData in CloudWatch"),
-    ("put_metric_data", "PutMetricData in CloudWatch"),
-    ("is_replica", "asks for the scheduling strategy of this name"),
-    ("node_id", "openraft's own argument"),
-    ("version_info", "versionInfo in ECS"),
-    ("VersionInfo", "versionInfo in ECS"),
-];
 
 /// A name that a file gives to something.
 struct Given {
@@ -118,9 +98,6 @@ fn public_field(tokens: &[Token], mut index: usize) -> Option<&Token> {
 }
 
 fn is_banned(name: &str) -> bool {
-    if ALLOWED.iter().any(|(allowed, _)| *allowed == name) {
-        return false;
-    }
     let segments = segments(name);
     segments.iter().any(|segment| BANNED.contains(&segment.as_str()))
         || BANNED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -145,9 +122,9 @@ fn segments(name: &str) -> Vec<String> {
 
 #[test]
 fn a_banned_word_is_found_inside_a_name_but_not_inside_a_word() {
-    let banned =
-        ["TaskManager", "list_nodes_of_node", "fn_helper", "WORKER_COUNT", "handle_request", "do_it"];
-    let fine = ["inform", "podium", "Handle", "processed", "database", "doctor", "masterless", "dataset"];
+    let banned = ["TaskManager", "list_pods", "fn_helper", "MISC_COUNT", "handle_request", "do_it"];
+    let fine =
+        ["worker_node", "podium", "Handle", "processed", "database", "doctor", "masterless", "JobData"];
     assert_eq!(banned.map(is_banned), [true; 6]);
     assert_eq!(fine.map(is_banned), [false; 8]);
 }

@@ -1,0 +1,71 @@
+#!/usr/bin/env bash
+# Lints and type-checks the Python, shell and JavaScript files that are not in tests/lint/exempt.txt.
+# The tools are installed into the build cache. If that fails, their checks are skipped, except under CI=true.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+
+CACHE=$(realpath -m "${BERTH_CACHE:-${CARGO_TARGET_DIR:-target}}")
+MODULES=$CACHE/node-linters/node_modules
+status=0
+
+unavailable() {
+    echo "lint: skipped: $*" >&2
+    [ "${CI:-}" != true ] || status=1
+}
+
+# `check PATTERN COMMAND...`: runs the command on the files that match a Perl regular expression.
+check() {
+    local file files=()
+    while IFS= read -r file; do
+        [ ! -f "$file" ] || files+=("$file")
+    done < <(grep -vxFf tests/lint/exempt.txt <<<"$sources" | grep -P "$1")
+    echo "${2##*/}: ${#files[@]} files"
+    [ ${#files[@]} = 0 ] || "${@:2}" "${files[@]}" || status=1
+}
+
+install_node_linters() (
+    local folder=${MODULES%/*}
+    mkdir -p "$folder" && exec 9>"$folder.lock" && flock 9 || exit
+    cmp -s tests/lint/package-lock.json "$folder/installed" && exit
+    cp tests/lint/package{,-lock}.json "$folder" && cd "$folder" &&
+        npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel error >&2 && cp package-lock.json installed
+)
+
+# One file at a time, because separate scripts may have the same module name.
+# shellcheck disable=SC2317,SC2329 # Called through `check`.
+mypy() {
+    printf '%s\0' "$@" | xargs -0 -n 1 "$venv/bin/mypy" --cache-dir "${CARGO_TARGET_DIR:-target}/mypy" \
+        --disallow-untyped-defs --ignore-missing-imports --no-error-summary
+}
+
+# tsc also checks imported files, so errors in exempt files are filtered out.
+# shellcheck disable=SC2317,SC2329 # Called through `check`.
+tsc() {
+    local output
+    output=$("$MODULES/.bin/tsc" --allowJs --checkJs --noEmit --strict false --target es2023 --module preserve --pretty false "$@") && return
+    grep -q 'error TS' <<<"$output" || { echo "$output"; return 1; }
+    ! grep 'error TS' <<<"$output" | grep -vFf <(sed 's/$/(/' tests/lint/exempt.txt)
+}
+
+sources=$(git ls-files --cached --others --exclude-standard) || { unavailable "not a git repository"; exit "$status"; }
+
+if venv=$(deploy/venv.sh python-linters tests/lint/requirements.txt); then
+    check '\.py$' "$venv/bin/ruff" check --quiet --no-cache
+    check '^(?!(.*/)?tests/).*\.py$' mypy
+else
+    unavailable "ruff and mypy could not be installed; they need python3-venv"
+fi
+
+if shellcheck=$(deploy/conda-program.sh shellcheck=0.11.0 shellcheck || deploy/fetch.sh shellcheck shellcheck); then
+    check '\.sh$' "$shellcheck" --external-sources
+else
+    unavailable "shellcheck could not be installed"
+fi
+
+if install_node_linters; then
+    NODE_PATH=$MODULES check '\.[cm]?js$' "$MODULES/.bin/eslint" --config tests/lint/eslint.config.cjs --max-warnings 0
+    check '^controller/console/.*\.js$' tsc
+else
+    unavailable "ESLint and tsc could not be installed; they need npm and Node.js 18.18 or later"
+fi
+exit "$status"
