@@ -1,7 +1,7 @@
 # The ways into this repository. `make` alone lists them.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test vm upgrade package lint fmt doc bench soak fuzz proto-lock
+.PHONY: help setup build images demo demo-down test vm upgrade package lint fmt doc reference bench soak fuzz proto-lock
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
@@ -33,14 +33,16 @@ test: ## formatting, lints and all tests
 vm: build ## in an emulated Debian with systemd: Berth as its services, and what needs a kernel of its own
 	@tests/vm.sh test
 
-upgrade: build ## replace programs of the first release one by one, under a client that goes on writing
-	@tests/upgrade.sh
+upgrade: build ## rolling upgrades from formats 1 and 2, while a client writes
+	@tests/upgrade.sh 4e39740
+	@tests/upgrade.sh f66c109
 
 package: setup ## what people install: a Debian package, and an archive for every other Linux
 	@deploy/package.sh
 
 lint: setup ## formatting and lints, as `make test` checks them
 	cargo fmt --all --check
+	tests/lint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 fmt: ## format the source
@@ -48,6 +50,9 @@ fmt: ## format the source
 
 doc: setup ## build the API documentation, with broken links as errors
 	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --document-private-items
+
+reference: ## regenerate docs/reference from the binaries that `make build` built
+	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
 
 bench: images ## measure; prints figures, asserts nothing
 	cargo build --locked --workspace --release

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
-use berth_tests::harness::command::output;
-use berth_tests::harness::require_aws_clients;
 use prost_reflect::DescriptorPool;
 
 /// Operations that never have anything to answer yet: see their handlers.
@@ -22,10 +19,6 @@ const NEVER_ANSWERED: [&str; 10] = [
     "UpdateDaemon",
 ];
 
-/// Operations that answer, and always that there is none.
-const EMPTY: [&str; 4] =
-    ["DescribeDaemonDeployments", "DescribeDaemonRevisions", "ListDaemonTaskDefinitions", "ListDaemons"];
-
 fn golden(suffix: &str) -> BTreeSet<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/golden");
     let files = std::fs::read_dir(folder).expect("the folder of golden files");
@@ -39,17 +32,6 @@ pub(crate) fn operations() -> BTreeSet<String> {
     let methods =
         services.flat_map(|service| service.methods().map(|it| it.name().to_owned()).collect::<Vec<_>>());
     methods.collect()
-}
-
-#[test]
-fn the_manual_tells_every_operation_and_its_state() {
-    let Some(python) = require_aws_clients() else { return };
-    let served: Vec<String> = operations().into_iter().collect();
-    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients/table.py");
-    let mut command = Command::new(python);
-    command.arg(table).env("SERVED", served.join(","));
-    command.env("LIMITED", NEVER_ANSWERED.join(",")).env("EMPTY", EMPTY.join(","));
-    output(&mut command).expect("the table of docs/aws.md");
 }
 
 #[test]

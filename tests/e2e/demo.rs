@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use super::SOON;
 
 /// What ends only when somebody has seen enough, and how long that takes here.
-const WITHOUT_END: [&str; 4] = [" -f ", " -it ", "port-forward", "berth top"];
+const WITHOUT_END: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
 const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 
 /// One agent of a host has the network of tasks, and only those of these tests ask for that of this machine.
@@ -54,7 +54,16 @@ async fn the_demo_runs_twice_and_leaves_no_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_line_of_the_ten_minutes_works() {
+async fn every_line_of_the_quick_start_works() {
+    run_page("README.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_line_of_the_tutorial_works() {
+    run_page("docs/tutorial.md").await;
+}
+
+async fn run_page(page: &str) {
     if !(require_docker() && require_shell_image()) {
         return;
     }
@@ -62,7 +71,7 @@ async fn every_line_of_the_ten_minutes_works() {
     let _turn = turn().await;
     let slot = Slot::take().unwrap();
     let reader = Reader::new(&slot);
-    let lines = ten_minutes();
+    let lines = commands(page);
     let (first, rest) = lines.split_first().expect("there are some");
     reader.follow(first).unwrap();
     slot.remember_instances(&reader.names("berth instance list")).unwrap();
@@ -72,12 +81,12 @@ async fn every_line_of_the_ten_minutes_works() {
     }
 }
 
-/// The commands of that part of the README, without those that build.
-fn ten_minutes() -> Vec<String> {
-    let readme = std::fs::read_to_string(root().join("README.md")).expect("there is a README");
-    let part = readme.split("\n## ").find(|part| part.starts_with("Ten minutes")).expect("it has this part");
-    let blocks = part.split("```").skip(1).step_by(2);
-    let lines = blocks.flat_map(str::lines).filter(|line| line.starts_with("berth"));
+/// The commands of a page, without those that build.
+fn commands(page: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(root().join(page)).expect("the page exists");
+    let blocks = text.split("```").skip(1).step_by(2);
+    let lines =
+        blocks.flat_map(str::lines).filter(|line| line.starts_with("berth") || line.starts_with("curl"));
     lines.map(str::to_owned).collect()
 }
 
@@ -112,7 +121,10 @@ impl Reader {
             "{line}: {status}: {said}"
         );
         let is_whole = said.is_empty() || said.ends_with('\n');
-        ensure!(is_whole || limit.is_some(), "{line}: the prompt would stand behind its last line: {said}");
+        ensure!(
+            is_whole || limit.is_some() || line.starts_with("curl"),
+            "{line}: the prompt would stand behind its last line: {said}"
+        );
         Ok(())
     }
 

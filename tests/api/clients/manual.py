@@ -1,39 +1,34 @@
-"""The manual for AWS clients: what it tells people to type is typed, in its order."""
+"""Runs the manual's examples that are marked `<!-- tested: SUITE -->`, in one shell and with the real programs.
+
+SUITE is `api` or `grpc` (simulated agents) or `traffic` (containers and a proxy, with LISTENER_PORT in place of port 8088).
+"""
 
 import os
 import pathlib
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
 
-MANUAL = pathlib.Path(__file__).parents[3] / "docs/aws.md"
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
-PROGRAMS = os.path.dirname(sys.executable)
+DOCS = pathlib.Path(__file__).parents[3] / "docs"
+BLOCK = re.compile(r"^<!-- tested: ([a-z ]+) -->\n```(sh|python)\n(.*?)^```$", re.M | re.S)
+# Other pages use the resources that these create.
+FIRST = [DOCS / "aws.md", DOCS / "load-balancing.md"]
 
+commands = []
+for page in FIRST + sorted(set(DOCS.glob("*.md")) - set(FIRST)):
+    source = page.read_text()
+    blocks = BLOCK.findall(source)
+    assert len(blocks) == source.count("<!-- tested"), f"{page.name}: a marker has no sh or python block"
+    for suites, language, text in blocks:
+        assert set(suites.split()) <= {"api", "grpc", "traffic"}, f"{page.name}: unknown suite in {suites}"
+        if os.environ["SUITE"] in suites.split():
+            commands.append(text if language == "sh" else shlex.join([sys.executable, "-c", text]))
+assert len(commands) >= 3, commands
 
-def run(words, folder):
-    done = subprocess.run(words, cwd=folder, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, (words, done.stdout, done.stderr)
-
-
-typed = 0
+script = "\n".join(commands).replace("8088", os.environ["LISTENER_PORT"])
+path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["BERTH_BIN_DIR"], os.environ["PATH"]])
+environment = {**os.environ, "PATH": path, "SOURCE": str(DOCS.parent), "no_proxy": "localhost,127.0.0.1"}
 with tempfile.TemporaryDirectory() as folder:
-    for language, text in BLOCK.findall(MANUAL.read_text()):
-        if language == "json":
-            pathlib.Path(folder, "web.json").write_text(text)
-        elif language == "python":
-            run([sys.executable, "-c", text], folder)
-            typed += 1
-        elif language == "sh" and any(mark in text for mark in ("$(aws", "service-connect", "autoscaling")):
-            # There is no proxy here that would answer.
-            shell = f'aws() {{ "{sys.executable}" "{PROGRAMS}/aws" "$@"; }}; curl() {{ :; }}'
-            run(["bash", "-euc", f"{shell}\n{text}"], folder)
-            typed += 1
-        elif not language:
-            for line in text.splitlines():
-                program, *words = line.split()
-                if program in ("aws", "ecs"):
-                    run([sys.executable, os.path.join(PROGRAMS, program), *words], folder)
-                    typed += 1
-assert typed == 14, typed
+    sys.exit(subprocess.run(["bash", "-euxo", "pipefail", "-c", script], cwd=folder, env=environment, check=False).returncode)
