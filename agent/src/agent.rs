@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use berth_model::fargate::{SANDBOX, SHARED};
 use berth_model::network::TASK_ENI;
-use berth_model::task_definition::SECRET_FILES;
+use berth_model::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -151,6 +151,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     host.capabilities.extend(secrets::CAPABILITIES.map(str::to_owned));
     host.capabilities.extend(logs::CAPABILITIES.map(str::to_owned));
+    host.capabilities.push(DOCKER_OPTIONS.to_owned());
     host.log_drivers.push(logs::DRIVER.to_owned());
     if opened.is_some() {
         host.capabilities.extend(endpoint::CAPABILITIES.map(str::to_owned));

@@ -295,6 +295,7 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
             // What containers that share its network see as their name and their hosts.
             hostname: address.map(host_name),
             extra_hosts: address.map(own).into_iter().collect(),
+            docker_options: address.and_then(|address| name_options(task, address)),
             ..ecs::ContainerDefinition::default()
         },
         network_mode: ecs::NetworkMode::None,
@@ -306,4 +307,17 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
         stop_timeout: Duration::ZERO,
         ..Launch::default()
     }
+}
+
+/// The host name and resolver settings that a container asks for. They belong to the container that owns the network.
+fn name_options(task: &DesiredTask, address: Ipv4Addr) -> Option<ecs::DockerOptions> {
+    let mut names =
+        task.definition.containers.iter().find_map(|one| one.docker_options.as_ref()?.names.clone())?;
+    if let Some(hostname) = &names.hostname {
+        names
+            .extra_hosts
+            .extend(names.domain_name.iter().map(|domain| format!("{hostname}.{domain}:{address}")));
+        names.extra_hosts.push(format!("{hostname}:{address}"));
+    }
+    Some(ecs::DockerOptions { names: Some(names), ..Default::default() })
 }

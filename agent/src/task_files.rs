@@ -8,6 +8,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use berth_proto::ecs::v1 as ecs;
+
 /// Whoever runs in the container may read what was put there for it.
 const FILE_MODE: u32 = 0o444;
 /// Only root, and whom root lets in.
@@ -59,6 +62,32 @@ impl TaskFiles {
     pub(crate) fn write_private(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<()> {
         make_folder(&self.folder.join(task_id))?;
         crate::secret_file::write(&self.path(task_id, name), content)
+    }
+
+    /// Writes a file of a task with the encoding, mode and owner that `settings` give.
+    ///
+    /// # Errors
+    /// If the content cannot be decoded or written, or the agent may not change the owner.
+    pub fn write_as(
+        &self,
+        task_id: &str,
+        name: &str,
+        content: String,
+        settings: &ecs::DockerFile,
+    ) -> io::Result<PathBuf> {
+        let content = if settings.base64() {
+            BASE64_STANDARD.decode(content).map_err(|_| io::Error::other("the secret is not valid Base64"))?
+        } else {
+            content.into_bytes()
+        };
+        let path = self.write(task_id, name, &content)?;
+        let [mode, uid, gid] =
+            [settings.mode, settings.uid, settings.gid].map(|one| one.map(i32::unsigned_abs));
+        fs::set_permissions(&path, Permissions::from_mode(mode.unwrap_or(FILE_MODE)))?;
+        if uid.or(gid).is_some() {
+            std::os::unix::fs::chown(&path, uid, gid)?;
+        }
+        Ok(path)
     }
 
     /// Makes a folder that a container of the task may write to.

@@ -13,6 +13,8 @@ mod image;
 mod life;
 #[path = "docker/network.rs"]
 mod network;
+#[path = "docker/options.rs"]
+mod options;
 #[path = "docker/others.rs"]
 mod others;
 #[path = "docker/process.rs"]

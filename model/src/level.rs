@@ -149,6 +149,12 @@ impl Command {
             }
             Self::ChangeTaskSets(change) if change.has_registries() => 7,
             Self::ChangeTaskSets(change) if change.has_balancers() => 5,
+            // An older controller would drop the options from its copy of the definition.
+            Self::RegisterTaskDefinition(new)
+                if new.definition.container_definitions.iter().any(|one| one.docker_options.is_some()) =>
+            {
+                12
+            }
             Self::NoteStandings(_) => 3,
             Self::AdvanceService(advance)
                 if advance.steps.iter().any(|step| matches!(step, RolloutStep::UnhealthyLate(_))) =>

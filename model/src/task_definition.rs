@@ -80,6 +80,9 @@ pub struct Facts {
 /// The attribute of instances that can give a container its secrets as files.
 pub const SECRET_FILES: &str = "berth.capability.secret-files";
 
+/// The attribute of instances whose agent applies the `dockerOptions` of a container.
+pub const DOCKER_OPTIONS: &str = "berth.capability.docker-options";
+
 /// Whether a secret of a container is a file: its name is the path. In ECS a name is always that of a variable, which
 /// cannot have a slash in it.
 pub fn is_secret_file(name: &str) -> bool {

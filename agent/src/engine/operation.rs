@@ -236,7 +236,8 @@ impl Operator {
         let operation = match action {
             Action::Pull => {
                 let name = definition.repository_credentials.is_some().then(|| definition.name().to_owned());
-                subject.pull(definition.image().to_owned(), name).boxed()
+                let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
+                subject.pull(definition.image().to_owned(), name, policy.unwrap_or_default()).boxed()
             }
             Action::Create => {
                 let surroundings = hooks::Surroundings {

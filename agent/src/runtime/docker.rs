@@ -42,6 +42,7 @@ mod logfile;
 mod login;
 mod logs;
 mod network;
+mod options;
 mod probe;
 mod ranges;
 mod reach;
@@ -301,11 +302,13 @@ impl Runtime for Docker {
     async fn create(&self, launch: &Launch) -> Result<String, Error> {
         let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
+        options::check_image(&client, launch).await?;
         let options = CreateContainerOptions { name: Some(launch.name.clone()), ..Default::default() };
         let promise = self.choose_ranges(launch).await?;
         let published = promise.as_ref().map(|promise| &*promise.published).unwrap_or_default();
         let create = async |limits_disk| {
             let mut body = container::body(launch, published, limits_disk);
+            options::apply(launch, &mut body);
             let created = client.create_container(Some(options.clone()), body.clone()).await;
             match created {
                 Err(error) if is_about_log_buffer(&error) && container::buffer_log(&mut body) => {

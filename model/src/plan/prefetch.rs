@@ -63,7 +63,9 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
 fn images(definition: &TaskDefinition) -> Vec<String> {
     let mut images: Vec<String> = Vec::new();
     for container in &definition.definition.container_definitions {
+        let policy = container.docker_options.as_ref().map(|options| options.pull_policy());
         if container.repository_credentials.is_none()
+            && policy != Some(berth_proto::ecs::v1::DockerPullPolicy::Never)
             && !images.iter().any(|known| known == container.image())
         {
             images.push(container.image().to_owned());

@@ -22,6 +22,7 @@ use crate::wire::Wire;
 
 pub(super) mod container;
 mod dependency;
+mod docker;
 mod facts;
 mod fargate;
 mod health;
@@ -245,6 +246,7 @@ fn normalize(mut definition: pb::TaskDefinition) -> Result<(pb::TaskDefinition, 
     volume::check(&definition)?;
     dependency::check(&definition.container_definitions)?;
     log::check(&definition)?;
+    docker::check(&definition)?;
     if definition.requires_compatibilities().any(|one| one == pb::Compatibility::Fargate) {
         fargate::check(&definition)?;
     }

@@ -100,7 +100,12 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
 
 impl Subject {
     /// `with_credentials` names the container whose definition refers to some.
-    pub(super) async fn pull(self, reference: String, with_credentials: Option<String>) -> Answer {
+    pub(super) async fn pull(
+        self,
+        reference: String,
+        with_credentials: Option<String>,
+        policy: ecs::DockerPullPolicy,
+    ) -> Answer {
         let credentials = match with_credentials {
             None => None,
             Some(container) => match self.secrets(&container).await {
@@ -110,7 +115,8 @@ impl Subject {
         };
         let begun = tokio::time::Instant::now();
         let images = self.operator.images.clone();
-        let pulled = self.operator.within(&PULL, || images.ensure(&reference, credentials.as_ref())).await;
+        let pulled =
+            self.operator.within(&PULL, || images.ensure_by(policy, &reference, credentials.as_ref())).await;
         self.operator.metrics.pulled(begun.elapsed());
         match pulled {
             Ok(image) => Answer::Pulled { id: self.id, at: self.at, image },
@@ -315,7 +321,10 @@ impl Subject {
     ) -> Result<(), String> {
         for (number, (path, content)) in files.into_iter().enumerate() {
             let name = format!("{}-{number}", launch.definition.name());
-            let source = self.make(move |files, task| files.write(task, &name, content.as_bytes())).await?;
+            let mut declared = launch.definition.docker_options.iter().flat_map(|options| &options.files);
+            let settings = declared.find(|file| file.path() == path).cloned().unwrap_or_default();
+            let source =
+                self.make(move |files, task| files.write_as(task, &name, content, &settings)).await?;
             launch.files.push(Mount { source, container_path: path, read_only: true });
         }
         Ok(())

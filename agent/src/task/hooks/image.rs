@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use berth_process::clock::Clock;
 use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::ecs::v1::DockerPullPolicy;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -122,6 +123,27 @@ impl Images {
         let mut state = self.state.lock();
         state.under_way.retain(|under_way| !under_way.pull.ptr_eq(&pull));
         result
+    }
+
+    /// Like [`Self::ensure`], for a container that may have its own pull policy.
+    pub async fn ensure_by(
+        self: &Arc<Self>,
+        policy: DockerPullPolicy,
+        reference: &str,
+        credentials: Option<&RegistryCredentials>,
+    ) -> Result<Image, Error> {
+        // An operator sets `always` so that the registry checks the credentials of every task.
+        let may_reuse = policy != DockerPullPolicy::Unspecified && self.behavior != PullBehavior::Always;
+        if may_reuse && let Some(image) = self.runtime.image(reference).await? {
+            self.note_use(reference).await;
+            return Ok(image);
+        }
+        if policy == DockerPullPolicy::Never {
+            return Err(Error::Refused(format!(
+                "this host must pull {reference}, but the pull policy is never"
+            )));
+        }
+        self.ensure(reference, credentials).await
     }
 
     /// Since when an image is being brought to the host, and how far that is.

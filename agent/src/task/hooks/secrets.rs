@@ -26,6 +26,7 @@ pub const CAPABILITIES: [&str; 6] = [
 pub fn are_needed(container: &ecs::ContainerDefinition) -> bool {
     let log = container.log_configuration.as_ref();
     !container.secrets.is_empty()
+        || container.docker_options.as_ref().is_some_and(|options| !options.files.is_empty())
         || !container.environment_files.is_empty()
         || log.is_some_and(|log| !log.secret_options.is_empty())
 }

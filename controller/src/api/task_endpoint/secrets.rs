@@ -48,11 +48,17 @@ impl Shared {
             return Err(failed(&format!("the task has no container {container}")));
         };
         let overrides = task.overrides.as_deref();
+        let mut secrets = self.all(&wanted(container, overrides), places)?;
+        for file in container.docker_options.iter().flat_map(|options| &options.files) {
+            let part = |id: &String| self.open(reference::resolve_credentials(id, &places.of(id)));
+            secrets
+                .insert(file.path().to_owned(), file.secret_ids.iter().map(part).collect::<Result<_, _>>()?);
+        }
         Ok(pb::GetContainerSecretsResponse {
             file_variables: file_variables(files(container, overrides), |file| {
                 self.open(reference::resolve_file(file.value(), &places.of(file.value())))
             })?,
-            secrets: self.all(&wanted(container, overrides), places)?,
+            secrets,
             log_options: self.all(&named(container.log_configuration.as_ref()), places)?,
             registry: self.registry(container, places)?,
         })

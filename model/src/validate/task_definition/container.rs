@@ -154,7 +154,7 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
 }
 
 /// Absolute, and without detours.
-fn is_path_of_a_file(path: &str) -> bool {
+pub(super) fn is_path_of_a_file(path: &str) -> bool {
     let parts = path.strip_prefix('/').unwrap_or_default().split('/');
     path.len() <= PATH_LENGTH
         && parts.into_iter().all(|part| !matches!(part, "" | "." | ".."))

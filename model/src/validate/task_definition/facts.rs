@@ -12,7 +12,7 @@ use berth_proto::ecs::v1 as pb;
 use super::fargate;
 use crate::placement::Constraint;
 use crate::resource::PortSet;
-use crate::task_definition::{ContainerFacts, Facts, SECRET_FILES, is_secret_file};
+use crate::task_definition::{ContainerFacts, DOCKER_OPTIONS, Facts, SECRET_FILES, is_secret_file};
 
 const AGENT: &str = "com.amazonaws.ecs.capability.";
 const CAPABILITY: &str = "ecs.capability.";
@@ -209,6 +209,10 @@ impl Required {
             if is_secret_file(secret.name()) {
                 self.0.insert(SECRET_FILES.to_owned());
             }
+        }
+        if let Some(options) = &container.docker_options {
+            self.0.insert(DOCKER_OPTIONS.to_owned());
+            self.0.extend((!options.files.is_empty()).then(|| SECRET_FILES.to_owned()));
         }
         self.of_linux(container);
         self.of_log(container, execution_role);

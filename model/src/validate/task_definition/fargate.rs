@@ -64,6 +64,9 @@ fn check_container(
     container: &pb::ContainerDefinition,
 ) -> Result<(), ApiError> {
     let name = container.name();
+    if container.docker_options.is_some() {
+        return Err(ApiError::client("Fargate does not support dockerOptions."));
+    }
     if container.privileged() {
         return Err(ApiError::client("Fargate requires that the 'privileged' setting be 'false'."));
     }

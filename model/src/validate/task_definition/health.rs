@@ -23,7 +23,8 @@ const START_PERIOD: Member = Member { name: "startPeriod", range: 0..=300, defau
 pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), ApiError> {
     let name = container.name().to_owned();
     let Some(check) = &mut container.health_check else { return Ok(()) };
-    if check.command.iter().all(String::is_empty) {
+    let extended = container.docker_options.as_ref().and_then(|options| options.health_check);
+    if check.command.iter().all(String::is_empty) && !extended.is_some_and(|check| check.from_image()) {
         return Err(invalid_setting(&name, "The health check needs a command."));
     }
     let is_kind = |text: &str| ["CMD", "CMD-SHELL"].iter().any(|kind| kind.eq_ignore_ascii_case(text));

@@ -8,6 +8,7 @@ use crate::resource::Requirements;
 use crate::validate::task_definition;
 
 mod container;
+mod docker;
 mod fargate;
 mod network;
 
