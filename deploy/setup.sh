@@ -159,6 +159,8 @@ bring_tools_of_tests() {
         say "the image registry could not be fetched: the tests that need it will be skipped"
     ./fetch.sh busybox-static busybox >/dev/null ||
         say "busybox could not be fetched: the tests that need it will be skipped"
+    ./conda-program.sh docker-compose docker-compose >/dev/null ||
+        say "Docker Compose could not be installed: the tests that compare with it will be skipped"
     ./axe.sh >/dev/null || say "axe-core could not be fetched, which needs npm: the test of the console will be skipped"
     ./aws-clients.sh >/dev/null || say "the AWS clients could not be installed: the tests that need them will be skipped"
     wait

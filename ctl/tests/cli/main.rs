@@ -4,6 +4,7 @@
 //! calls that are not signed with the administrator's key.
 #![forbid(unsafe_code)]
 
+mod compose_config;
 mod connection;
 mod documents;
 mod running;

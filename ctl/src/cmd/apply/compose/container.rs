@@ -1,138 +1,279 @@
-//! What the containers of a Compose service are as a task definition.
+//! Maps the container settings of a Compose service to a task definition.
+//!
+//! Each key is applied, reported as having no effect, or rejected. ECS members are used where they can express a setting,
+//! and `dockerOptions` otherwise. Networks, ports and volumes are added by the caller.
 
+use berth_proto::AwsName as _;
 use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
 
-use super::element::{Element, Health, Mount, Port};
-use crate::time::parse_duration;
+use super::load::{self, Project, entries, text};
 
-/// What a container has reserved whose file does not say.
-const MEMORY_MIB: i32 = 128;
+mod files;
+mod health;
+mod image;
+mod kernel;
+mod mapping;
+mod names;
+mod resources;
+mod security;
 
-/// A task has no less. Source: ECS API, `RegisterTaskDefinition`.
-const LEAST_CPU: i32 = 128;
+use mapping::{Mapping, owned, strings};
 
-/// By which a port is named in a task definition.
-pub(super) fn port_name(port: &Port) -> String {
-    format!("port-{}", port.target)
+/// The service keys that [`definition`] handles. It also handles `deploy.resources` and volumes of the type `tmpfs`.
+pub(crate) const KEYS: &[&str] = &[
+    "annotations",
+    "attach",
+    "blkio_config",
+    "cap_add",
+    "cap_drop",
+    "cgroup",
+    "cgroup_parent",
+    "command",
+    "configs",
+    "cpu_count",
+    "cpu_percent",
+    "cpu_period",
+    "cpu_quota",
+    "cpu_rt_period",
+    "cpu_rt_runtime",
+    "cpu_shares",
+    "cpus",
+    "cpuset",
+    "credential_spec",
+    "develop",
+    "device_cgroup_rules",
+    "devices",
+    "dns",
+    "dns_opt",
+    "dns_search",
+    "domainname",
+    "entrypoint",
+    "environment",
+    "extra_hosts",
+    "gpus",
+    "group_add",
+    "healthcheck",
+    "hostname",
+    "image",
+    "init",
+    "ipc",
+    "isolation",
+    "label_file",
+    "labels",
+    "logging",
+    "mac_address",
+    "mem_limit",
+    "mem_reservation",
+    "mem_swappiness",
+    "memswap_limit",
+    "oom_kill_disable",
+    "oom_score_adj",
+    "pid",
+    "pids_limit",
+    "platform",
+    "post_start",
+    "pre_start",
+    "pre_stop",
+    "privileged",
+    "profiles",
+    "pull_policy",
+    "read_only",
+    "runtime",
+    "secrets",
+    "security_opt",
+    "shm_size",
+    "stdin_open",
+    "stop_grace_period",
+    "stop_signal",
+    "storage_opt",
+    "sysctls",
+    "tmpfs",
+    "tty",
+    "ulimits",
+    "use_api_socket",
+    "user",
+    "userns_mode",
+    "uts",
+    "working_dir",
+];
+
+const NO_EFFECT: [(&[&str], &str); 4] = [
+    (&["annotations"], "they are not passed to the container engine"),
+    (&["attach"], "use `berth logs` to see the output"),
+    (&["develop"], "it only applies to `docker compose watch`"),
+    (&["cpu_count", "cpu_percent"], "it only applies to Windows containers"),
+];
+
+const UNSUPPORTED: [(&[&str], &str); 6] = [
+    (&["blkio_config", "cgroup_parent", "cpu_rt_period", "cpu_rt_runtime", "storage_opt"], "remove it"),
+    (&["credential_spec"], "Berth runs only Linux containers"),
+    (&["mac_address"], "each task gets its own address"),
+    (&["pre_start"], "use a one-shot service and `depends_on`"),
+    (&["post_start", "pre_stop"], "run the command from the container's entrypoint"),
+    (&["use_api_socket"], "mount the Docker socket under `volumes`"),
+];
+
+/// Signals that Docker accepts by name, apart from the real-time ones.
+const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS \
+                       TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ";
+
+/// The limit of RegisterTaskDefinition, checked here so that `--dry-run` reports it.
+const DEFINITION_BYTES: usize = 65_536;
+
+/// What the user is told. Any error rejects the project.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) errors: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
-pub(super) fn definition(
-    family: &str,
-    key: &str,
-    element: &Element,
-    ports: &[Port],
-) -> Result<ecs::RegisterTaskDefinitionRequest, String> {
-    let wrong = |reason: String| format!("service {key}: {reason}");
-    let plain = &element.plain;
-    let names =
-        |volume: &Mount| if volume.is_named() { volume.source.clone() } else { path_name(&volume.source) };
-    let mapping = |port: &Port| ecs::PortMapping {
-        container_port: Some(port.target.into()),
-        name: Some(port_name(port)),
-        ..Default::default()
-    };
-    let pair = |(name, value): (&String, &String)| ecs::KeyValuePair {
-        name: Some(name.clone()),
-        value: Some(value.clone()),
-    };
-    let mount = |volume: &Mount| ecs::MountPoint {
-        source_volume: Some(names(volume)),
-        container_path: Some(volume.target.clone()),
-        read_only: Some(volume.is_read_only),
-    };
-    let capabilities = (!plain.cap_add.is_empty() || !plain.cap_drop.is_empty())
-        .then(|| ecs::KernelCapabilities { add: plain.cap_add.clone(), drop: plain.cap_drop.clone() });
-    let linux = (capabilities.is_some() || plain.init.is_some()).then(|| ecs::LinuxParameters {
-        capabilities,
-        init_process_enabled: plain.init,
-        ..Default::default()
-    });
-    let seconds = |text: &str| -> Result<i32, String> {
-        i32::try_from(parse_duration(text)?.as_secs()).map_err(|_| format!("`{text}` is too long"))
-    };
-    #[expect(clippy::cast_possible_truncation, reason = "CPUs of a machine")]
-    let units = |cpus: f64| (cpus * 1_024.0).ceil() as i32;
-    let container = ecs::ContainerDefinition {
-        name: Some(element.container_name.clone().unwrap_or_else(|| key.to_owned())),
-        image: Some(element.image.clone()),
-        essential: Some(true),
-        cpu: element.reserved_cpus.map(units),
-        memory: element.memory_mib,
-        memory_reservation: element
-            .reserved_mib
-            .or_else(|| element.memory_mib.is_none().then_some(MEMORY_MIB)),
-        command: element.command.clone(),
-        entry_point: element.entrypoint.clone(),
-        environment: element.environment.iter().map(pair).collect(),
-        docker_labels: element.labels.clone().into_iter().collect(),
-        port_mappings: ports.iter().map(mapping).collect(),
-        mount_points: element.volumes.iter().map(mount).collect(),
-        health_check: element
-            .health
-            .as_ref()
-            .and_then(|health| check(health, seconds).transpose())
-            .transpose()
-            .map_err(wrong)?,
-        user: plain.user.clone(),
-        working_directory: plain.working_dir.clone(),
-        hostname: plain.hostname.clone(),
-        readonly_root_filesystem: plain.read_only,
-        privileged: plain.privileged,
-        pseudo_terminal: plain.tty,
-        interactive: plain.stdin_open,
-        stop_timeout: plain.stop_grace_period.as_deref().map(seconds).transpose().map_err(wrong)?,
-        linux_parameters: linux,
-        ..Default::default()
-    };
-    let volume = |volume: &Mount| ecs::Volume {
-        name: Some(names(volume)),
-        host: (!volume.is_named())
-            .then(|| ecs::HostVolumeProperties { source_path: Some(volume.source.clone()) }),
-        docker_volume_configuration: volume.is_named().then(|| ecs::DockerVolumeConfiguration {
-            scope: Some(ecs::Scope::Shared.into()),
-            autoprovision: Some(true),
-            ..Default::default()
-        }),
-        ..Default::default()
-    };
-    let mut volumes: Vec<ecs::Volume> = element.volumes.iter().map(volume).collect();
-    volumes.sort_by(|one, other| one.name.cmp(&other.name));
-    volumes.dedup_by(|one, other| one.name == other.name);
-    Ok(ecs::RegisterTaskDefinitionRequest {
-        family: Some(family.to_owned()),
-        // Only a task as a whole is held to its part of the processors.
-        cpu: element.cpus.map(|cpus| units(cpus).max(LEAST_CPU).to_string()),
-        container_definitions: vec![container],
-        volumes,
-        ..Default::default()
-    })
+/// A service's task definition, which has one container.
+#[derive(Debug, Default)]
+pub(crate) struct Mapped {
+    pub(crate) definition: ecs::RegisterTaskDefinitionRequest,
+    /// Secrets to store before a task starts. Each is UTF-8, and its name changes with its content.
+    pub(crate) secrets: Vec<(String, Vec<u8>)>,
 }
 
-/// A path as the name of a volume.
-fn path_name(path: &str) -> String {
-    let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
-    format!("host{}", path.chars().map(plain).collect::<String>())
-}
-
-fn check(
-    health: &Health,
-    seconds: impl Fn(&str) -> Result<i32, String>,
-) -> Result<Option<ecs::HealthCheck>, String> {
-    let command: Vec<String> = match &health.test {
-        serde_json::Value::String(line) => vec!["CMD-SHELL".to_owned(), line.clone()],
-        other => {
-            serde_json::from_value(other.clone()).map_err(|error| format!("`healthcheck.test`: {error}"))?
-        }
-    };
-    if health.disable || command.first().is_some_and(|word| word == "NONE") {
-        return Ok(None);
+pub(crate) fn definition(project: &Project, key: &str, family: &str, report: &mut Report) -> Mapped {
+    let mut mapping = Mapping::new(project, key, family, report);
+    image::map(&mut mapping);
+    command(&mut mapping);
+    environment(&mut mapping);
+    stopping(&mut mapping);
+    logging(&mut mapping);
+    health::map(&mut mapping);
+    resources::map(&mut mapping);
+    kernel::map(&mut mapping);
+    security::map(&mut mapping);
+    names::map(&mut mapping);
+    let secrets = files::map(&mut mapping);
+    unmapped(&mut mapping);
+    let definition = mapping.finish();
+    if prost::Message::encoded_len(&definition) > DEFINITION_BYTES {
+        report
+            .errors
+            .push(format!("service {key}: its settings exceed 64 KiB; move large values to `configs`"));
     }
-    let time = |text: &Option<String>| text.as_deref().map(&seconds).transpose();
-    Ok(Some(ecs::HealthCheck {
-        command,
-        interval: time(&health.interval)?,
-        timeout: time(&health.timeout)?,
-        retries: health.retries,
-        start_period: time(&health.start_period)?,
-    }))
+    Mapped { definition, secrets }
 }
+
+fn command(mapping: &mut Mapping<'_>) {
+    let (service, container) = (mapping.service, &mut mapping.container);
+    // Compose allows dots in names, and ECS does not.
+    container.name = Some(service["container_name"].as_str().unwrap_or(mapping.key).replace('.', "-"));
+    container.essential = Some(true);
+    container.command = strings(&service["command"]);
+    container.entry_point = strings(&service["entrypoint"]);
+    if service["entrypoint"].as_array().is_some_and(Vec::is_empty) {
+        // Docker reads [""] as "no entry point", but then drops the image's command too.
+        container.entry_point = vec![String::new()];
+        mapping.docker.clear_entry_point = container.command.is_empty().then_some(true);
+    }
+    container.working_directory = owned(&service["working_dir"]);
+    container.pseudo_terminal = service["tty"].as_bool();
+    container.interactive = service["stdin_open"].as_bool();
+    mapping.linux.init_process_enabled = service["init"].as_bool();
+    if !container.name().chars().all(|char| char.is_ascii_alphanumeric() || "_-".contains(char)) {
+        mapping.reject("container_name", "may contain only letters, digits, `.`, `_` and `-`");
+    }
+    if service["working_dir"].as_str().is_some_and(|path| !path.starts_with('/')) {
+        mapping.reject("working_dir", "must be an absolute path");
+    }
+}
+
+fn environment(mapping: &mut Mapping<'_>) {
+    for (name, value) in entries(&mapping.service["environment"]) {
+        if name.is_empty() || name.contains('\0') || text(value).contains('\0') {
+            mapping.reject("environment", "has a variable with an empty name or a NUL character");
+        } else if value.is_null() {
+            mapping.no_effect(
+                &format!("environment.{name}"),
+                "it has no value, so the image's value stays if there is one",
+            );
+        } else {
+            mapping
+                .container
+                .environment
+                .push(ecs::KeyValuePair { name: Some(name.clone()), value: owned(value) });
+        }
+    }
+    mapping.container.docker_labels = pairs(&mapping.service["labels"]);
+    if mapping.container.docker_labels.keys().any(|label| label.starts_with("berth.")) {
+        mapping.reject("labels", "must not start with `berth.`, which is reserved");
+    }
+}
+
+fn stopping(mapping: &mut Mapping<'_>) {
+    if let Ok(period) = load::duration(text(&mapping.service["stop_grace_period"])) {
+        // In ECS, 0 means the agent's default.
+        mapping.container.stop_timeout = Some(i32::try_from(period.as_secs()).unwrap_or(i32::MAX).max(1));
+        if period.as_secs() == 0 {
+            mapping.note("stop_grace_period", "is raised to the minimum of 1s");
+        }
+    }
+    if let Some(signal) = mapping.service["stop_signal"].as_str().map(str::to_ascii_uppercase) {
+        let name = signal.strip_prefix("SIG").unwrap_or(&signal);
+        let is_real_time = name.starts_with("RTMIN") || name.starts_with("RTMAX");
+        if !is_real_time
+            && !SIGNALS.split(' ').any(|known| known == name)
+            && !matches!(signal.parse(), Ok(1..=64_u8))
+        {
+            mapping.reject("stop_signal", "must be a signal such as SIGINT");
+        }
+        mapping.docker.stop_signal = Some(signal);
+    }
+}
+
+fn logging(mapping: &mut Mapping<'_>) {
+    let logging = &mapping.service["logging"];
+    if entries(logging).next().is_none() {
+        return;
+    }
+    mapping.only("logging", logging, &["driver", "options"]);
+    let name = logging["driver"].as_str().unwrap_or("json-file");
+    let driver = ecs::LogDriver::from_aws_name(name);
+    let required: &[&str] = match driver {
+        None | Some(ecs::LogDriver::Awsfirelens) => {
+            let remedy = "use json-file, local, none, syslog, journald, gelf, fluentd, splunk or awslogs";
+            return mapping.unsupported(&format!("logging.driver: {name}"), remedy);
+        }
+        Some(ecs::LogDriver::Awslogs) => {
+            mapping.note("logging.driver: awslogs", "writes to Berth's log groups, not to AWS");
+            &["awslogs-region", "awslogs-group"]
+        }
+        Some(ecs::LogDriver::Splunk) => &["splunk-url"],
+        Some(_) => &[],
+    };
+    for option in required.iter().filter(|option| text(&logging["options"][option]).is_empty()) {
+        mapping.reject("logging.options", &format!("needs `{option}`"));
+    }
+    if !matches!(logging["options"]["mode"].as_str(), None | Some("blocking" | "non-blocking")) {
+        mapping.reject("logging.options.mode", "must be blocking or non-blocking");
+    }
+    mapping.container.log_configuration = Some(ecs::LogConfiguration {
+        log_driver: driver.map(Into::into),
+        options: pairs(&logging["options"]),
+        secret_options: Vec::new(),
+    });
+}
+
+fn unmapped(mapping: &mut Mapping<'_>) {
+    for (key, _) in entries(mapping.service) {
+        let has_key = |(keys, _): &(&[&str], &str)| keys.contains(&key.as_str());
+        if let Some((_, reason)) = NO_EFFECT.into_iter().find(has_key) {
+            mapping.no_effect(key, reason);
+        }
+        if let Some((_, remedy)) = UNSUPPORTED.into_iter().find(has_key) {
+            mapping.unsupported(key, remedy);
+        }
+    }
+}
+
+fn pairs(value: &Value) -> std::collections::BTreeMap<String, String> {
+    entries(value).map(|(name, value)| (name.clone(), text(value).to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests;

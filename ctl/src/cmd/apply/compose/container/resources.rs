@@ -1,0 +1,146 @@
+//! Maps the limits and reservations of CPU, memory, processes and GPUs.
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::load::{items, text};
+use super::mapping::{Mapping, owned};
+
+/// Reserved for a container that has neither a memory limit nor a reservation.
+const DEFAULT_MEMORY_MIB: i32 = 128;
+/// The minimum of both Docker and ECS.
+const LEAST_MEMORY_MIB: i32 = 6;
+/// The range of a task's CPU limit. Source: ECS API, `RegisterTaskDefinition`.
+const LEAST_CPU_UNITS: i32 = 128;
+const MOST_CPUS: f64 = 192.0;
+/// Docker's defaults.
+const CPU_SHARES: i32 = 1_024;
+const CPU_PERIOD_US: i32 = 100_000;
+
+pub(super) fn map(mapping: &mut Mapping<'_>) {
+    for (path, known) in [
+        ("deploy.resources", &["limits", "reservations"][..]),
+        ("deploy.resources.limits", &["cpus", "memory", "pids"]),
+        ("deploy.resources.reservations", &["cpus", "memory", "devices"]),
+    ] {
+        mapping.only(path, mapping.at(path), known);
+    }
+    cpu(mapping);
+    memory(mapping);
+    gpus(mapping);
+    let pids = either(mapping, "pids_limit", "deploy.resources.limits.pids");
+    mapping.docker.pids_limit = mapping.integer(pids, -1..=i32::MAX);
+}
+
+/// Whichever of two synonyms is set.
+fn either(mapping: &Mapping<'_>, short: &'static str, long: &'static str) -> &'static str {
+    if mapping.at(long).is_null() { short } else { long }
+}
+
+fn cpu(mapping: &mut Mapping<'_>) {
+    let mut path = either(mapping, "cpus", "deploy.resources.limits.cpus");
+    let mut cpus = mapping.at(path).as_f64();
+    let period = mapping.integer("cpu_period", 1_000..=1_000_000).unwrap_or(CPU_PERIOD_US);
+    if period != CPU_PERIOD_US {
+        mapping.note("cpu_period", "is always 100000, and `cpu_quota` is scaled to match");
+    }
+    if let Some(quota) = mapping.integer("cpu_quota", -1..=i32::MAX).filter(|quota| *quota > 0) {
+        if cpus.is_some() {
+            mapping.reject("cpu_quota", &format!("cannot be combined with `{path}`"));
+        }
+        (path, cpus) = ("cpu_quota", Some(f64::from(quota) / f64::from(period)));
+    }
+    let limit = cpus.and_then(|cpus| units(mapping, path, cpus));
+    if limit.is_some_and(|limit| limit < LEAST_CPU_UNITS) {
+        mapping.note(path, "is raised to the minimum of 0.125 CPUs");
+    }
+    // ECS enforces a CPU limit only for a whole task.
+    mapping.task.cpu = limit.map(|limit| limit.max(LEAST_CPU_UNITS).to_string());
+    let path = "deploy.resources.reservations.cpus";
+    mapping.container.cpu = mapping.at(path).as_f64().and_then(|cpus| units(mapping, path, cpus));
+    if limit.is_some() && mapping.container.cpu > limit {
+        mapping.reject(path, "must not exceed the CPU limit");
+    }
+    // Shares are relative to Docker's default, so the rest of the project needs that default too.
+    let default = mapping.others().any(|other| !other["cpu_shares"].is_null()).then_some(CPU_SHARES);
+    mapping.docker.cpu_shares = mapping.integer("cpu_shares", 2..=262_144).or(default);
+    mapping.docker.cpuset = owned(&mapping.service["cpuset"]);
+    if mapping
+        .docker
+        .cpuset
+        .iter()
+        .flat_map(|set| set.split([',', '-']))
+        .any(|cpu| cpu.parse::<u16>().is_err())
+    {
+        mapping.reject("cpuset", "must be a list such as 0-3,6");
+    }
+}
+
+fn units(mapping: &mut Mapping<'_>, path: &str, cpus: f64) -> Option<i32> {
+    if !(0.0..=MOST_CPUS).contains(&cpus) {
+        mapping.reject(path, &format!("must be between 0 and {MOST_CPUS} CPUs"));
+        return None;
+    }
+    Some((cpus * 1_024.0).ceil() as i32)
+}
+
+fn memory(mapping: &mut Mapping<'_>) {
+    let limit =
+        mib(mapping, either(mapping, "mem_limit", "deploy.resources.limits.memory"), LEAST_MEMORY_MIB);
+    let path = either(mapping, "mem_reservation", "deploy.resources.reservations.memory");
+    let reserved = mib(mapping, path, LEAST_MEMORY_MIB);
+    if limit.is_some() && reserved > limit {
+        mapping.reject(path, "must not exceed the memory limit");
+    }
+    mapping.container.memory = limit;
+    mapping.container.memory_reservation = reserved.or_else(|| limit.is_none().then_some(DEFAULT_MEMORY_MIB));
+    match (text(&mapping.service["memswap_limit"]), limit) {
+        ("", _) | ("-1", None) => {}
+        ("-1", Some(_)) => mapping.docker.unlimited_swap = Some(true),
+        (_, Some(limit)) => {
+            mapping.linux.max_swap = mib(mapping, "memswap_limit", limit).map(|total| total - limit)
+        }
+        (_, None) => mapping.reject("memswap_limit", "needs a memory limit"),
+    }
+    mapping.linux.shared_memory_size = mib(mapping, "shm_size", 1);
+    mapping.docker.swappiness = mapping.integer("mem_swappiness", -1..=100).filter(|value| *value >= 0);
+    mapping.docker.oom_score_adj = mapping.integer("oom_score_adj", -1_000..=1_000);
+    mapping.docker.oom_kill_disable = mapping.service["oom_kill_disable"].as_bool();
+}
+
+/// A size, rounded up to MiB.
+fn mib(mapping: &mut Mapping<'_>, path: &str, least: i32) -> Option<i32> {
+    let bytes = mapping.at(path).as_str()?.parse::<u64>().ok();
+    let mib = bytes.and_then(|bytes| i32::try_from(bytes.div_ceil(1 << 20)).ok()).filter(|mib| *mib >= least);
+    if mib.is_none() {
+        mapping.reject(path, &format!("must be at least {least} MiB and less than 2 PiB"));
+    }
+    mib
+}
+
+fn gpus(mapping: &mut Mapping<'_>) {
+    let mut total = 0_i32;
+    for path in ["gpus", "deploy.resources.reservations.devices"] {
+        for request in items(mapping.at(path)) {
+            mapping.only(path, request, &["driver", "count", "capabilities"]);
+            if !matches!(text(&request["driver"]), "" | "nvidia")
+                || items(&request["capabilities"])
+                    .any(|name| !matches!(text(name), "gpu" | "compute" | "utility"))
+            {
+                mapping.reject(
+                    path,
+                    "supports only the driver nvidia with the capabilities gpu, compute and utility",
+                );
+            }
+            let count = mapping.within(&format!("{path}.count"), &request["count"], -1..=64).unwrap_or(0);
+            if count == -1 {
+                mapping.note(path, "reserves one GPU for each task instead of all; set `count` for more");
+            }
+            total = total.saturating_add(count.abs());
+        }
+    }
+    mapping.container.resource_requirements.extend((total > 0).then(|| ecs::ResourceRequirement {
+        r#type: Some(ecs::ResourceType::Gpu.into()),
+        value: Some(total.to_string()),
+        ..Default::default()
+    }));
+}

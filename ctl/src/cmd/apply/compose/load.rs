@@ -1,0 +1,156 @@
+//! Reads a Compose project into the model that `docker compose config --format json` prints.
+//!
+//! Each document is parsed, interpolated and converted to long syntax. The documents are then merged, and defaults are
+//! filled in. Unknown keys stay in the model, so the caller can report them together with the unsupported ones.
+//!
+//! This module uses nothing else of the crate: the fuzz target compiles it on its own.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+mod assemble;
+mod check;
+mod convert;
+mod discover;
+mod dotenv;
+mod finish;
+mod interpolate;
+mod limits;
+mod merge;
+mod reader;
+mod schema;
+mod short;
+mod tree;
+mod units;
+mod words;
+mod yaml;
+
+use reader::Reader;
+pub(crate) use tree::{entries, items, text};
+pub(crate) use units::duration;
+
+type Variables = BTreeMap<String, String>;
+
+/// What the command line says about the project.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    /// In merge order; `-` stands for `stdin`. If empty, the files are searched for as Compose does.
+    pub(crate) files: Vec<PathBuf>,
+    pub(crate) name: Option<String>,
+    pub(crate) profiles: Vec<String>,
+    /// Read instead of `.env`.
+    pub(crate) env_files: Vec<PathBuf>,
+    pub(crate) stdin: Option<String>,
+}
+
+/// A loaded project.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Project {
+    /// As Compose normalizes it.
+    pub(crate) name: String,
+    /// Before it was normalized.
+    pub(crate) given_name: String,
+    pub(crate) folder: PathBuf,
+    pub(crate) model: Value,
+    /// The environment, over the variables of `.env`.
+    pub(crate) variables: Variables,
+    pub(crate) warnings: Vec<String>,
+    /// Services that were left out because none of their profiles is active.
+    pub(crate) disabled: Vec<String>,
+}
+
+/// Everything that the loader takes from the machine.
+pub(crate) struct Host<'a> {
+    pub(crate) current_folder: PathBuf,
+    pub(crate) environment: Variables,
+    pub(crate) read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+}
+
+/// Loads a project from this machine's files and environment.
+pub(crate) fn load(options: &Options) -> Result<Project, Vec<String>> {
+    let environment: Variables = std::env::vars_os()
+        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+        .collect();
+    let current_folder =
+        std::env::current_dir().map_err(|error| vec![format!("cannot read the current folder: {error}")])?;
+    load_from(options, &Host { current_folder, environment, read: &read_file })
+}
+
+/// Loads a project from the files and environment of `host`.
+pub(crate) fn load_from(options: &Options, host: &Host<'_>) -> Result<Project, Vec<String>> {
+    let mut reader = Reader::new(host);
+    let loaded = project(options, &mut reader);
+    match reader.record("", loaded) {
+        Some(project) if reader.errors.is_empty() => Ok(Project { warnings: reader.warnings, ..project }),
+        // An unset variable is often the cause of an error.
+        _ => Err(reader.errors.into_iter().chain(reader.warnings).collect()),
+    }
+}
+
+/// Whether the text is a Compose file. In a manifest of AWS requests, `services` is a list.
+pub(crate) fn is_compose(text: &str) -> bool {
+    let is_project = |document: &yaml::Document| {
+        document.value["services"].is_object() || document.value["include"].is_array()
+    };
+    yaml::parse(text, &mut limits::Budget::default()).is_ok_and(|documents| documents.iter().any(is_project))
+}
+
+/// Reads a file of bounded size.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(limits::FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limits::FILE_BYTES {
+        return Err(io::Error::other(format!("the file is larger than {} MiB", limits::FILE_BYTES >> 20)));
+    }
+    Ok(bytes)
+}
+
+// === impl Project ===
+
+impl Project {
+    /// The model with `$` escaped, so that it can be read again as a Compose file.
+    pub(crate) fn printable(&self) -> Value {
+        escaped(&self.model)
+    }
+}
+
+fn escaped(value: &Value) -> Value {
+    match value {
+        Value::String(text) => text.replace('$', "$$").into(),
+        Value::Array(list) => list.iter().map(escaped).collect(),
+        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), escaped(value))).collect(),
+        other => other.clone(),
+    }
+}
+
+fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String> {
+    let discover::Found { files, folder, mut variables } = discover::project(options, reader)?;
+    let mut sources = Vec::new();
+    for path in files {
+        sources.push(if path == Path::new("-") {
+            assemble::Source::parse("standard input".into(), options.stdin.as_deref().unwrap_or(""), reader)?
+        } else {
+            assemble::Source::read(path, reader)?
+        });
+    }
+    let (given_name, name) = discover::name(options, &sources, &folder, &variables, reader)?;
+    variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
+    let scope = assemble::Scope { folder: &folder, variables: &variables, parents: &[] };
+    let mut model = assemble::model(sources, scope, reader)?;
+    model["name"] = name.clone().into();
+    let disabled = finish::select(&mut model, &discover::profiles(options, &variables));
+    finish::services(&mut model, &variables, reader);
+    finish::resources(&mut model, reader);
+    convert::omit_defaults(&mut model, &schema::PROJECT);
+    // An invalid value was dropped, which would only cause further errors here.
+    if reader.errors.is_empty() {
+        check::project(&model, &disabled, reader);
+    }
+    Ok(Project { name, given_name, folder, model, variables, warnings: Vec::new(), disabled })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! The state of one load: access to files, the work budget, and the messages so far.
+
+use std::io::ErrorKind;
+use std::path::{Component, Path, PathBuf};
+
+use super::Host;
+use super::limits::{Budget, FILE_COST, MESSAGES};
+
+pub(super) struct Reader<'a> {
+    pub(super) host: &'a Host<'a>,
+    pub(super) budget: Budget,
+    pub(super) errors: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Removes `.` and `..` without looking at the file system.
+pub(super) fn clean(path: &Path) -> PathBuf {
+    let mut cleaned = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::CurDir => {}
+            Component::ParentDir if cleaned.has_root() || cleaned.file_name().is_some() => {
+                cleaned.pop();
+            }
+            other => cleaned.push(other),
+        }
+    }
+    cleaned
+}
+
+// === impl Reader ===
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(host: &'a Host<'a>) -> Self {
+        Self { host, budget: Budget::default(), errors: Vec::new(), warnings: Vec::new() }
+    }
+
+    pub(super) fn warn(&mut self, message: String) {
+        add(&mut self.warnings, message);
+    }
+
+    pub(super) fn fail(&mut self, path: &str, message: &str) {
+        let message = match self.budget.spend(message.len()) {
+            Err(exhausted) => exhausted,
+            Ok(()) if path.is_empty() => message.to_owned(),
+            Ok(()) => format!("{path}: {message}"),
+        };
+        add(&mut self.errors, message);
+    }
+
+    /// Records an error, so that loading can go on and find the others.
+    pub(super) fn record<T>(&mut self, path: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|message| self.fail(path, &message)).ok()
+    }
+
+    /// The text of a file, or nothing if there is no such file.
+    pub(super) fn optional(&mut self, path: &Path) -> Result<Option<String>, String> {
+        self.budget.spend(FILE_COST)?;
+        match (self.host.read)(path) {
+            Ok(bytes) => self.budget.spend(bytes.len()).map(|()| Some(decode(&bytes))),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => Ok(None),
+            Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+        }
+    }
+
+    pub(super) fn required(&mut self, path: &Path) -> Result<String, String> {
+        self.optional(path)?.ok_or_else(|| format!("cannot read {}: no such file", path.display()))
+    }
+
+    /// Resolves a path of a Compose file.
+    pub(super) fn absolute(&self, folder: &Path, path: &str) -> Result<String, String> {
+        let joined = match path.strip_prefix('~') {
+            Some(rest) => {
+                let home = self.host.environment.get("HOME").ok_or("cannot expand `~`: HOME is not set")?;
+                PathBuf::from(format!("{home}/{rest}"))
+            }
+            None if path.starts_with('/') => return Ok(path.to_owned()),
+            None => folder.join(path),
+        };
+        clean(&joined).into_os_string().into_string().map_err(|_| "the path is not valid UTF-8".to_owned())
+    }
+}
+
+fn add(messages: &mut Vec<String>, message: String) {
+    if messages.len() < MESSAGES && !messages.contains(&message) {
+        messages.push(message);
+    }
+}
+
+/// UTF-8, or UTF-16 with a byte-order mark. Each invalid byte becomes U+FFFD, as it does on its way from Compose to Docker.
+fn decode(bytes: &[u8]) -> String {
+    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xFF, 0xFE, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xFE, 0xFF, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => rest
+            .utf8_chunks()
+            .flat_map(|chunk| {
+                chunk.valid().chars().chain(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER))
+            })
+            .collect(),
+    }
+}

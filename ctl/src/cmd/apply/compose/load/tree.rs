@@ -1,0 +1,54 @@
+//! Access to JSON values that treats a missing value as an empty one.
+
+use serde_json::Value;
+
+use super::limits::VALUE_COST;
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+pub(crate) fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+pub(super) fn entries_mut<'a>(
+    parent: &'a mut Value,
+    key: &str,
+) -> impl Iterator<Item = (&'a String, &'a mut Value)> + use<'a> {
+    parent.get_mut(key).and_then(Value::as_object_mut).into_iter().flatten()
+}
+
+pub(super) fn remove(parent: &mut Value, key: &str) -> Value {
+    parent.as_object_mut().and_then(|map| map.remove(key)).unwrap_or_default()
+}
+
+/// Sets a key of a mapping unless it has a value.
+pub(super) fn set_default(parent: &mut Value, key: &str, value: impl Into<Value>) {
+    if (parent.is_object() || parent.is_null()) && parent[key].is_null() {
+        parent[key] = value.into();
+    }
+}
+
+/// What a copy of the value costs.
+pub(super) fn cost(value: &Value) -> usize {
+    let children = items(value).map(cost).chain(entries(value).map(|(key, value)| key.len() + cost(value)));
+    VALUE_COST + text(value).len() + children.sum::<usize>()
+}
+
+pub(super) fn depth(value: &Value) -> usize {
+    items(value)
+        .chain(entries(value).map(|(_, value)| value))
+        .map(|child| depth(child) + 1)
+        .max()
+        .unwrap_or(0)
+}
+
+/// The path of a key, for messages.
+pub(super) fn child(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
+}

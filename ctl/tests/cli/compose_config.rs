@@ -1,0 +1,106 @@
+//! Compares `berth apply --print-config` with `docker compose config` on the projects in `ctl/tests/compose`.
+//!
+//! In those files, `=== TITLE` starts a project and `--- PATH` one of its files. Each `$ [VARIABLE=VALUE]… [FLAG]…` line
+//! before the first file is one run; without any, there is a single plain run.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+/// A folder name that Compose has to normalize.
+const FOLDER: &str = "My.Shop_1";
+
+#[expect(clippy::print_stderr, reason = "says why the test is skipped")]
+fn docker_compose() -> Option<String> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/conda-program.sh");
+    let output = Command::new(script).args(["docker-compose"; 2]).output().expect("the script runs");
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "{reason}");
+        eprintln!("SKIPPED: {reason}");
+        return None;
+    }
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The model without extension keys, or the error message.
+fn model(command: &mut Command, folder: &Path, variables: &[&str]) -> Result<Value, String> {
+    let variables = variables.iter().filter_map(|word| word.split_once('='));
+    let output = command
+        .current_dir(folder)
+        .env_clear()
+        .env("HOME", folder)
+        .envs(variables)
+        .output()
+        .expect("it runs");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(matches!(output.status.code(), Some(0..100)), "{command:?} crashed: {stderr}");
+    let mut model: serde_json::Map<String, Value> =
+        serde_json::from_slice(&output.stdout).map_err(|_| stderr)?;
+    model.retain(|key, _| !key.starts_with("x-"));
+    Ok(model.into())
+}
+
+fn differences(path: &str, ours: &Value, theirs: &Value) -> Vec<String> {
+    match (ours, theirs) {
+        _ if ours == theirs => Vec::new(),
+        (Value::Object(map), Value::Object(other)) if map.keys().eq(other.keys()) => map
+            .iter()
+            .flat_map(|(key, value)| differences(&format!("{path}.{key}"), value, &other[key]))
+            .collect(),
+        _ => vec![format!("{path}\n  berth:   {ours}\n  compose: {theirs}")],
+    }
+}
+
+fn compare(projects: &str, is_valid: bool) {
+    let Some(compose) = docker_compose() else { return };
+    let mut wrong = Vec::new();
+    for project in projects.trim_start_matches("=== ").split("\n=== ") {
+        let root = tempfile::tempdir().expect("a folder");
+        let folder = root.path().join(FOLDER);
+        let mut parts = project.split("\n--- ");
+        let header: Vec<&str> = parts.next().expect("a title").lines().collect();
+        for (name, content) in parts.map(|part| part.split_once('\n').expect("a file with content")) {
+            let path = folder.join(name);
+            std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            std::fs::write(path, content).expect("written");
+        }
+        for run in if header.len() > 1 { &header[1..] } else { &["$"] } {
+            let (variables, flags): (Vec<_>, Vec<_>) =
+                run.split(' ').skip(1).partition(|word| word.contains('='));
+            let mut berth = Command::new(env!("CARGO_BIN_EXE_berth"));
+            let ours = model(berth.args(["apply", "--print-config"]).args(&flags), &folder, &variables);
+            let theirs = model(
+                Command::new(&compose).args(&flags).args(["config", "--format", "json"]),
+                &folder,
+                &variables,
+            );
+            let title = format!("{} {run} ", header[0]);
+            match (ours, theirs) {
+                (Ok(ours), Ok(theirs)) if is_valid => wrong.extend(differences(&title, &ours, &theirs)),
+                (Err(_), Err(_)) if !is_valid => {}
+                (ours, theirs) => {
+                    wrong.push(format!("{title}\n  berth:   {:?}\n  compose: {:?}", ours.err(), theirs.err()))
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn syntax_is_read_as_docker_compose_reads_it() {
+    compare(include_str!("../compose/syntax.txt"), true);
+}
+
+#[test]
+fn files_are_combined_as_docker_compose_combines_them() {
+    compare(include_str!("../compose/files.txt"), true);
+}
+
+#[test]
+fn invalid_projects_are_rejected_by_both() {
+    let project = |keys| format!("=== {keys}\n--- compose.yaml\nservices: {{web: {{image: web, {keys}}}}}\n");
+    compare(&include_str!("../compose/invalid.txt").lines().map(project).collect::<String>(), false);
+}
