@@ -36,7 +36,7 @@ fn shown(path: &str) -> &str {
     if path == "-" { "standard input" } else { path }
 }
 
-fn read_text(path: &str) -> Result<String, Failure> {
+pub(crate) fn read_text(path: &str) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let reading = || format!("reading {}", shown(path));
     if path == "-" {
@@ -73,7 +73,7 @@ fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
 }
 
 /// JSON when it starts like an object or a list, YAML otherwise; in YAML `<<` merges in what was said elsewhere.
-fn parse_document(text: &str) -> Result<Value, String> {
+pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
     if text.trim().is_empty() {
         return Err("the document is empty".to_owned());
     }

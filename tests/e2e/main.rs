@@ -7,6 +7,7 @@
 mod agents;
 mod blue_green;
 mod command_line;
+mod compose;
 mod compose_settings;
 mod console;
 mod controllers;

@@ -24,6 +24,7 @@ use berth_proto::elb::v2 as elb;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
 use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
 use berth_proto::elb::v2::rules_client::RulesClient;
+use berth_proto::elb::v2::tags_client::TagsClient as ElbTagsClient;
 use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
 use berth_proto::scheduler::v1 as scheduler;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
@@ -223,6 +224,7 @@ operations! { autoscaling, ScalableTargetsClient:
     DeregisterScalableTargetRequest => DeregisterScalableTargetResponse by deregister_scalable_target, never;
     DescribeScalableTargetsRequest => DescribeScalableTargetsResponse by describe_scalable_targets, safe;
     PutScalingPolicyRequest => PutScalingPolicyResponse by put_scaling_policy, safe;
+    DeleteScalingPolicyRequest => DeleteScalingPolicyResponse by delete_scaling_policy, never;
     DescribeScalingPoliciesRequest => DescribeScalingPoliciesResponse by describe_scaling_policies, safe;
     DescribeScheduledActionsRequest => DescribeScheduledActionsResponse by describe_scheduled_actions, safe;
     DescribeScalingActivitiesRequest => DescribeScalingActivitiesResponse by describe_scaling_activities, safe;
@@ -251,15 +253,23 @@ operations! { elb, LoadBalancersClient:
 
 operations! { elb, ListenersClient:
     CreateListenerRequest => CreateListenerResponse by create_listener, safe;
+    ModifyListenerRequest => ModifyListenerResponse by modify_listener, safe;
     DescribeListenersRequest => DescribeListenersResponse by describe_listeners, safe;
 }
 
 operations! { elb, RulesClient:
     DescribeRulesRequest => DescribeRulesResponse by describe_rules, safe;
+    ModifyRuleRequest => ModifyRuleResponse by modify_rule, safe;
+}
+
+operations! { elb, ElbTagsClient:
+    AddTagsRequest => AddTagsResponse by add_tags, safe;
+    DescribeTagsRequest => DescribeTagsResponse by describe_tags, safe;
 }
 
 operations! { elb, TargetGroupsClient:
     CreateTargetGroupRequest => CreateTargetGroupResponse by create_target_group, safe;
+    ModifyTargetGroupRequest => ModifyTargetGroupResponse by modify_target_group, safe;
     DescribeTargetGroupsRequest => DescribeTargetGroupsResponse by describe_target_groups, safe;
     DeleteTargetGroupRequest => DeleteTargetGroupResponse by delete_target_group, safe;
     DescribeTargetGroupAttributesRequest => DescribeTargetGroupAttributesResponse by describe_target_group_attributes, safe;
@@ -317,7 +327,7 @@ described! { "berth.ecs.v1", ecs:
     ServiceEvent, ListServiceDeploymentsRequest, ListServiceDeploymentsResponse,
     DescribeServiceDeploymentsRequest, DescribeServiceDeploymentsResponse, DescribeServiceRevisionsRequest,
     DescribeServiceRevisionsResponse, StopServiceDeploymentRequest, StopServiceDeploymentResponse,
-    ContinueServiceDeploymentRequest, ContinueServiceDeploymentResponse, ServiceRevision, TagResourceRequest, TagResourceResponse,
+    ContinueServiceDeploymentRequest, ContinueServiceDeploymentResponse, Service, ServiceRevision, TagResourceRequest, TagResourceResponse,
     CreateExpressGatewayServiceRequest, CreateExpressGatewayServiceResponse, DescribeExpressGatewayServiceRequest,
     DescribeExpressGatewayServiceResponse, UpdateExpressGatewayServiceRequest, UpdateExpressGatewayServiceResponse,
 }
@@ -332,6 +342,7 @@ described! { "berth.scheduler.v1", scheduler:
 }
 
 described! { "berth.autoscaling.v1", autoscaling:
+    DeleteScalingPolicyRequest, DeleteScalingPolicyResponse,
     RegisterScalableTargetRequest, RegisterScalableTargetResponse, DeregisterScalableTargetRequest,
     DeregisterScalableTargetResponse, DescribeScalableTargetsRequest, DescribeScalableTargetsResponse,
     PutScalingPolicyRequest, PutScalingPolicyResponse, DescribeScalingPoliciesRequest, DescribeScalingPoliciesResponse,
@@ -347,6 +358,8 @@ described! { "berth.cloudwatch.v1", cloudwatch:
 }
 
 described! { "berth.elb.v2", elb:
+    AddTagsRequest, AddTagsResponse, DescribeTagsRequest, DescribeTagsResponse, ModifyListenerRequest, ModifyListenerResponse,
+    ModifyRuleRequest, ModifyRuleResponse, ModifyTargetGroupRequest, ModifyTargetGroupResponse,
     CreateLoadBalancerRequest, CreateLoadBalancerResponse, DescribeLoadBalancersRequest,
     DescribeLoadBalancersResponse, DeleteLoadBalancerRequest, DeleteLoadBalancerResponse, CreateListenerRequest,
     CreateListenerResponse, DescribeListenersRequest, DescribeListenersResponse, DescribeRulesRequest,

@@ -1,87 +1,182 @@
-//! `berth apply`: a cluster becomes what a file says.
+//! `berth apply`: makes a cluster match a Compose project or a manifest.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::context::Context;
+use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::output::Ink;
+use crate::wait::WaitArgs;
 
 mod change;
 mod compose;
-mod interpolate;
+mod condition;
+mod deployed;
+mod execute;
 mod manifest;
+mod network;
+mod ports;
+mod scaling;
+mod secret;
+mod service;
 
 use change::{Kind, Step};
+use compose::load;
+use manifest::Manifest;
 
-/// Have the cluster be as a file says
+/// Deploy a Compose project or a manifest
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The file is a Compose file, or has `taskDefinitions` and `services` as AWS writes them, in JSON or YAML. What is as the file
-says already is left alone, so a second run changes nothing. docs/apply.md says what such files may have.
+Reads Compose files, or one manifest with `taskDefinitions` and `services` in the format of the ECS API. It compares them
+with what is running and changes only what differs. See docs/compose.md.
 
 Examples:
-  berth apply -f compose.yaml
+  berth apply                            compose.yaml and compose.override.yaml
+  berth apply -f compose.yaml -f production.yaml --wait
   berth apply -f shop.yaml --dry-run
   berth apply -f shop.yaml --prune       deletes the services that the file no longer has")]
 pub(crate) struct Apply {
-    /// The file; - is standard input
+    /// A file, or - for standard input; later Compose files override earlier ones [default: compose.yaml]
     #[arg(short, long, value_name = "FILE")]
-    file: String,
-    /// By which name what it makes is known again [default: the file's `name`, else that of its folder]
-    #[arg(long, value_name = "NAME")]
+    file: Vec<String>,
+    /// The project name [default: COMPOSE_PROJECT_NAME, the file's `name`, or the name of its folder]
+    #[arg(short = 'p', long, visible_alias = "project-name", value_name = "NAME")]
     name: Option<String>,
-    /// Delete services that an earlier version of the file had
+    /// Enable the services of a Compose profile [default: COMPOSE_PROFILES]
+    #[arg(long, value_name = "NAME")]
+    compose_profile: Vec<String>,
+    /// Read variables from this file instead of .env
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Delete services of the project that are no longer in the file
     #[arg(long)]
     prune: bool,
     /// Show what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Print the merged configuration as JSON, without contacting a cluster
+    #[arg(long)]
+    print_config: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
 }
 
 // === impl Apply ===
 
 impl Apply {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
-        let document = input::read_document(&self.file)?;
-        let path = std::path::absolute(&self.file).unwrap_or_default();
-        let folder = path.parent().filter(|_| self.file != "-").unwrap_or_else(|| Path::new("."));
-        let named = || folder.file_name().map(|name| name.to_string_lossy().into_owned());
-        let name = self.name.clone().or_else(|| Some(document.get("name")?.as_str()?.to_owned()));
-        let name = manifest::plain_name(&name.or_else(named).unwrap_or_default());
-        let wrong = |reason| Failure::usage(format!("{}: {reason}", self.file));
-        let wanted = if compose::is_it(&document) {
-            compose::read(&document, &name, &compose::Surroundings::of(folder)).map_err(wrong)?
-        } else {
-            manifest::read(&document, &name, &self.file)?
+        let stdin = self.file.iter().any(|file| file == "-").then(|| input::read_text("-")).transpose()?;
+        let text = match self.file.as_slice() {
+            [file] if file != "-" => Some(input::read_text(file)?),
+            [_] => stdin.clone(),
+            _ => None,
         };
+        let parsed = text.as_deref().map(input::parse_document);
+        let former_name = self.plain_name(parsed.as_ref().and_then(|parsed| parsed.as_ref().ok()));
+        if let Some((file, parsed)) = self.file.first().zip(parsed)
+            && !text.as_deref().is_some_and(load::is_compose)
+        {
+            let document = parsed.map_err(|problem| Failure::usage(format!("{file}: {problem}")))?;
+            if self.print_config {
+                return print(context, &document);
+            }
+            let wanted = manifest::read(&document, &former_name, file)?;
+            return self.apply(context, &context.connect()?, &wanted).await;
+        }
+        let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
+        for warning in &project.warnings {
+            context.output.note(warning);
+        }
+        if self.print_config {
+            return print(context, &project.printable());
+        }
+        // Errors in the files are reported even when no cluster is reachable.
+        compose::read(&project, &compose::Target::new(&project.given_name))
+            .map_err(|errors| invalid(&errors))?;
         let session = context.connect()?;
-        let steps = change::plan(&session, &wanted, self.prune).await?;
-        let is_changed = steps.iter().any(|step| step.kind != Kind::Same);
+        let target = deployed::target(&session, &project, &former_name).await?;
+        let wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
+        self.apply(context, &session, &wanted).await
+    }
+
+    fn options(&self, only_text: Option<String>, stdin: Option<String>) -> load::Options {
+        // `--name` accepts more than Compose does.
+        let name = self.name.as_ref().map(|name| {
+            let plain = manifest::plain_name(name);
+            if name.replace('_', "-") == plain { name.clone() } else { plain }
+        });
+        // A pipe cannot be read a second time.
+        let piped = only_text.filter(|_| self.file.iter().all(|file| !Path::new(file).is_file()));
+        load::Options {
+            files: if piped.is_some() {
+                vec!["-".into()]
+            } else {
+                self.file.iter().map(PathBuf::from).collect()
+            },
+            name,
+            profiles: self.compose_profile.clone(),
+            env_files: self.env_file.clone(),
+            stdin: piped.or(stdin),
+        }
+    }
+
+    /// The name of a manifest. Earlier releases named Compose projects this way too.
+    fn plain_name(&self, document: Option<&serde_json::Value>) -> String {
+        let folder = || {
+            let file =
+                Some(self.file.first().map_or("compose.yaml", String::as_str)).filter(|file| *file != "-")?;
+            Some(std::path::absolute(file).ok()?.parent()?.file_name()?.to_string_lossy().into_owned())
+        };
+        let name = self.name.clone().or_else(|| Some(document?.get("name")?.as_str()?.to_owned()));
+        manifest::plain_name(&name.or_else(folder).unwrap_or_default())
+    }
+
+    async fn apply(&self, context: &Context, session: &Session, wanted: &Manifest) -> Result<Exit, Failure> {
+        let plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
+        let steps = &plan.steps;
         let document: Vec<_> = steps.iter().map(Step::document).collect();
-        let names = || steps.iter().filter(|step| step.kind != Kind::Same).map(Step::name).collect();
-        context.output.document(&document, names, || {
-            let line = |step: &Step| {
-                let (sign, ink) = match step.kind {
-                    Kind::New => ("+", Ink::Green),
-                    Kind::Changed => ("~", Ink::Bold),
-                    Kind::Gone => ("-", Ink::Red),
-                    Kind::Same => ("=", Ink::Dim),
+        let changed = || steps.iter().filter(|step| step.kind != Kind::Same);
+        context.output.document(
+            &document,
+            || changed().map(|step| step.name.clone()).collect(),
+            || {
+                let line = |step: &Step| {
+                    let (sign, ink) = match step.kind {
+                        Kind::New => ("+", Ink::Green),
+                        Kind::Changed => ("~", Ink::Bold),
+                        Kind::Gone => ("-", Ink::Red),
+                        Kind::Same => ("=", Ink::Dim),
+                    };
+                    context.output.ink(ink, &format!("{sign} {}", step.text())) + "\n"
                 };
-                context.output.ink(ink, &format!("{sign} {}", step.text())) + "\n"
-            };
-            steps.iter().map(line).collect()
-        })?;
+                steps.iter().map(line).collect()
+            },
+        )?;
         for note in &wanted.notes {
             context.output.note(note);
         }
-        if !is_changed {
-            context.output.note("Everything is as the file says.");
-        } else if !self.dry_run {
-            change::carry_out(context, &session, &wanted, steps).await?;
+        if changed().next().is_none() {
+            context.output.note("No changes.");
+        }
+        if !self.dry_run {
+            Box::pin(execute::run(context, session, wanted, plan, &self.wait)).await?;
         }
         Ok(Exit::Success)
+    }
+}
+
+fn print(context: &Context, document: &serde_json::Value) -> Result<Exit, Failure> {
+    context.output.document(document, Vec::new, || format!("{document:#}\n"))?;
+    Ok(Exit::Success)
+}
+
+fn invalid(errors: &[String]) -> Failure {
+    match errors {
+        [only] => Failure::usage(only),
+        all => {
+            Failure::usage(format!("the Compose project has {} errors:\n  {}", all.len(), all.join("\n  ")))
+        }
     }
 }

@@ -27,7 +27,8 @@ mod settings;
 mod update;
 
 pub(super) use autoscale::Autoscale;
-pub(super) use expose::{Expose, own_name};
+pub(super) use expose::{GRACE_PERIOD_SECONDS, own_name};
+pub(super) use pair::{complete as complete_pairs, refresh as refresh_pairs};
 
 /// Services: tasks that are kept running
 #[derive(Debug, Subcommand)]

@@ -50,8 +50,9 @@ pub(crate) fn table(all: &[Known]) -> Table {
 
 /// Where people reach it: its own address, or the name that leads to the hosts with a proxy.
 pub(crate) fn address(balancer: &LoadBalancer) -> &str {
+    let name = balancer.host_addresses.first().map_or_else(|| balancer.dns_name(), String::as_str);
     let own = balancer.availability_zones.iter().flat_map(|zone| &zone.load_balancer_addresses).next();
-    own.map_or_else(|| balancer.dns_name(), LoadBalancerAddress::ip_address)
+    own.map_or(name, LoadBalancerAddress::ip_address)
 }
 
 /// Everything about one.

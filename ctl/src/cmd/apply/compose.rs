@@ -1,184 +1,205 @@
-//! Compose files: each of their services becomes a service, by whose name the others reach it.
+//! Maps a loaded Compose project to task definitions, services, security groups and published ports.
 //!
-//! Source: Compose specification. What of it could not be obeyed is refused, with what to write instead.
+//! Every key is obeyed, reported as having no effect, or rejected. All errors are collected. Source: Compose specification.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use berth_proto::ecs::v1 as ecs;
 use serde_json::Value;
 
-use super::interpolate;
-use super::manifest::{Exposed, Manifest, Wanted};
-use element::{Element, Port};
+use super::manifest::{Manifest, Wanted, plain_name};
 
 mod container;
-mod element;
+mod dependencies;
+mod deploy;
+pub(super) mod load;
+mod networks;
+mod ports;
+mod volumes;
 
-/// What a file is read with.
-pub(super) struct Surroundings {
-    /// Where it is.
-    folder: PathBuf,
-    /// Those of the environment, over those of `.env` beside it.
-    variables: BTreeMap<String, String>,
-}
+use container::Report;
+use load::Project;
+pub(super) use volumes::bare_volumes;
 
-/// Whether a document is such a file: the services of others are a list.
-pub(super) fn is_it(document: &Value) -> bool {
-    document.get("services").is_some_and(Value::is_object)
-}
-
-/// Members of the whole file that are read, or say nothing here.
-const MEMBERS: [&str; 5] = ["name", "version", "services", "volumes", "networks"];
-
-/// Ports at which images listen that many people use without saying so. Source: the documentation of each at Docker Hub.
-const KNOWN_PORTS: [(&str, u16); 12] = [
-    ("elasticsearch", 9200),
-    ("mariadb", 3306),
-    ("memcached", 11211),
-    ("minio", 9000),
-    ("mongo", 27017),
-    ("mysql", 3306),
-    ("nats", 4222),
-    ("nginx", 80),
-    ("postgres", 5432),
-    ("rabbitmq", 5672),
-    ("redis", 6379),
-    ("valkey", 6379),
+const TOP_KEYS: &[&str] = &["name", "version", "services", "volumes", "networks", "secrets", "configs"];
+/// The keys of a service that are not in [`container::KEYS`].
+const SERVICE_KEYS: &[&str] = &[
+    "build",
+    "container_name",
+    "depends_on",
+    "deploy",
+    "expose",
+    "links",
+    "network_mode",
+    "networks",
+    "ports",
+    "profiles",
+    "restart",
+    "scale",
+    "volumes",
+    "volumes_from",
 ];
 
-// === impl Surroundings ===
+/// The cluster that a project is mapped for.
+#[derive(Debug)]
+pub(super) struct Target {
+    /// What the names of the project's services begin with.
+    pub(super) prefix: String,
+    pub(super) cluster: String,
+    /// Keys of volumes that an earlier release created without the project name.
+    pub(super) bare_volumes: BTreeSet<String>,
+    /// Whether its hosts support the network mode awsvpc.
+    pub(super) has_task_network: bool,
+}
 
-impl Surroundings {
-    /// Those of a file in this folder.
-    pub(super) fn of(folder: &Path) -> Self {
-        let beside = std::fs::read_to_string(folder.join(".env")).unwrap_or_default();
-        let variables = element::lines(&beside).chain(std::env::vars()).collect();
-        Self { folder: folder.to_owned(), variables }
+/// A service, network or volume that is being mapped.
+struct Scope<'a> {
+    project: &'a Project,
+    target: &'a Target,
+    kind: &'static str,
+    key: &'a str,
+    value: &'a Value,
+    report: &'a mut Report,
+}
+
+pub(super) fn service_name(prefix: &str, key: &str) -> String {
+    format!("{prefix}-{}", key.replace('.', "-"))
+}
+
+/// The entries of a mapping; none for any other value.
+pub(super) fn entries(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value))
+}
+
+pub(super) fn read(project: &Project, target: &Target) -> Result<Manifest, Vec<String>> {
+    let (model, mut report) = (&project.model, Report::default());
+    let mut manifest = Manifest {
+        name: target.prefix.clone(),
+        namespace: Some(target.prefix.clone()),
+        project: Some(project.name.clone()),
+        inactive: project.disabled.iter().map(|key| service_name(&target.prefix, key)).collect(),
+        ..Manifest::default()
+    };
+    let mut scope =
+        Scope { project, target, kind: "project", key: &project.name, value: model, report: &mut report };
+    scope.keys("", model, TOP_KEYS, &[]);
+    if target.prefix != plain_name(&project.given_name) {
+        scope.note(format!("it is already deployed as {}, and its services keep their names", target.prefix));
+    }
+    if !target.has_task_network {
+        scope.note("no host has a task network (agents need root and nftables), so only published ports work: services do not reach each other by name");
+    }
+    for (key, value) in entries(&model["networks"]) {
+        manifest.networks.extend(networks::network(&mut scope.of("network", key, value)));
+    }
+    for (key, value) in entries(&model["volumes"]) {
+        volumes::check(&mut scope.of("volume", key, value));
+    }
+    for key in dependencies::order(&mut scope) {
+        service(&mut scope.of("service", key, &model["services"][key]), &mut manifest);
+    }
+    deploy::note_default_restart(&mut scope);
+    if report.errors.is_empty() {
+        Ok(Manifest { notes: report.notes, ..manifest })
+    } else {
+        Err(report.errors)
     }
 }
 
-/// Reads a Compose file.
-pub(super) fn read(document: &Value, name: &str, around: &Surroundings) -> Result<Manifest, String> {
-    let document = interpolate::document(document, &around.variables)?;
-    let members = document.as_object().ok_or("it is no Compose file")?;
-    if let Some(other) = members.keys().find(|key| !MEMBERS.contains(&key.as_str()) && !key.starts_with("x-"))
-    {
-        return Err(format!(
-            "`{other}` of a Compose file is not supported: make such things by `berth`, and name them here"
-        ));
+fn service(scope: &mut Scope<'_>, manifest: &mut Manifest) {
+    let name = service_name(&scope.target.prefix, scope.key);
+    if manifest.services.iter().any(|other| other.request.service_name() == name) {
+        scope.error(format!("another service is also deployed as {name}"));
     }
-    for (kind, known) in [("volumes", &["driver"][..]), ("networks", &["driver", "name"])] {
-        for (name, one) in members.get(kind).and_then(Value::as_object).into_iter().flatten() {
-            element::only(Some(one), &format!("{kind}.{name}"), known)?;
-            if kind == "volumes" && one.get("driver").is_some_and(|driver| driver != "local") {
-                return Err(format!(
-                    "the driver of the volume {name} is not supported: write the service as AWS does"
-                ));
-            }
-        }
+    scope.keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
+    if !scope.value["build"].is_null() {
+        scope.error("`build` is not supported: build and push the image, then name it in `image`");
     }
-    let services = members.get("services").and_then(Value::as_object).ok_or("it has no services")?;
-    let mut elements = BTreeMap::new();
-    for (key, value) in services {
-        let element = Element::read(value, around).map_err(|reason| format!("service {key}: {reason}"))?;
-        if element.profiles.is_empty() {
-            elements.insert(key.as_str(), element);
-        }
-    }
-    let networks: Vec<&Vec<String>> = elements.values().map(|element| &element.networks).collect();
-    if networks.windows(2).any(|two| two[0] != two[1]) {
-        return Err("its services are in different networks; here all of a file reach each other, and `berth security-group` says \
-                    who may not"
-            .to_owned());
-    }
-    let mut manifest =
-        Manifest { name: name.to_owned(), namespace: Some(name.to_owned()), ..Manifest::default() };
-    for key in ordered(&elements)? {
-        let element = &elements[key];
-        let family = format!("{name}-{key}");
-        let ports = ports(element);
-        manifest.definitions.push(container::definition(&family, key, element, &ports)?);
-        let is_awaited = elements.values().any(|other| other.depends_on.iter().any(|one| one == key));
-        let request = service(&family, key, element, (name, &ports));
-        let exposed = element.ports.iter().filter_map(|port| {
-            let (port, at, is_plain) = (port.target, port.published?, !port.is_http);
-            Some(Exposed { port, at, health_path: "/".to_owned(), is_plain })
-        });
-        manifest.services.push(Wanted { request, exposed: exposed.collect(), scaling: None, is_awaited });
-        if ports.is_empty() {
-            manifest
-                .notes
-                .push(format!("No other service reaches {key}: `expose` says at which ports it listens."));
-        }
-        for volume in element.volumes.iter().filter(|volume| volume.is_named()) {
-            let source = &volume.source;
-            manifest.notes.push(format!("The volume {source} of {key} is on the host where its task runs."));
-        }
-    }
-    Ok(manifest)
-}
-
-/// Each after those that it depends on.
-fn ordered<'a>(elements: &BTreeMap<&'a str, Element>) -> Result<Vec<&'a str>, String> {
-    let mut done: Vec<&str> = Vec::new();
-    while done.len() < elements.len() {
-        let is_ready = |element: &Element| element.depends_on.iter().all(|one| done.contains(&one.as_str()));
-        let next = elements.iter().find(|(key, element)| !done.contains(key) && is_ready(element));
-        let Some((key, _)) = next else {
-            let left: Vec<&str> = elements.keys().copied().filter(|key| !done.contains(key)).collect();
-            return Err(format!(
-                "depends_on names no service of the file, or goes in a circle: {}",
-                left.join(", ")
-            ));
-        };
-        done.push(key);
-    }
-    Ok(done)
-}
-
-/// At which ports of its container others reach it.
-fn ports(element: &Element) -> Vec<Port> {
-    let mut ports = element.ports.clone();
-    let known = |port: u16| Port { target: port, published: None, is_http: false };
-    ports.extend(element.expose.iter().copied().map(known));
-    if ports.is_empty() {
-        let image = element.image.split('@').next().unwrap_or_default();
-        let image = image.rsplit('/').next().and_then(|last| last.split(':').next()).unwrap_or_default();
-        ports.extend(KNOWN_PORTS.iter().filter(|(name, _)| *name == image).map(|(_, port)| known(*port)));
-    }
-    ports.sort_by_key(|port| port.target);
-    ports.dedup_by_key(|port| port.target);
-    ports
-}
-
-fn service(
-    family: &str,
-    key: &str,
-    element: &Element,
-    (namespace, ports): (&str, &[Port]),
-) -> ecs::CreateServiceRequest {
-    let reached = |port: &Port| ecs::ServiceConnectService {
-        port_name: Some(container::port_name(port)),
-        discovery_name: Some(format!("{key}-{}", port.target)),
-        client_aliases: vec![ecs::ServiceConnectClientAlias {
-            port: Some(port.target.into()),
-            dns_name: Some(key.to_owned()),
-            ..Default::default()
-        }],
+    let container::Mapped { mut definition, secrets } =
+        container::definition(scope.project, scope.key, &name, scope.report);
+    let request = ecs::CreateServiceRequest {
+        service_name: Some(name.clone()),
+        task_definition: Some(name),
         ..Default::default()
     };
-    ecs::CreateServiceRequest {
-        service_name: Some(family.to_owned()),
-        task_definition: Some(family.to_owned()),
-        desired_count: Some(element.count),
-        service_connect_configuration: Some(ecs::ServiceConnectConfiguration {
-            enabled: Some(true),
-            namespace: Some(namespace.to_owned()),
-            services: ports.iter().map(reached).collect(),
-            ..Default::default()
-        }),
-        ..Default::default()
+    let mut wanted = Wanted { request, depends_on: dependencies::of(scope), ..Wanted::default() };
+    deploy::map(scope, &mut wanted);
+    let mode = networks::attach(scope, &mut wanted.request, &mut manifest.networks);
+    definition.network_mode = Some(mode.into());
+    let mut container = definition.container_definitions.pop().unwrap_or_default();
+    (container.port_mappings, wanted.exposed) = ports::map(scope, mode, &manifest.services);
+    definition.volumes.extend(volumes::mount(scope, &mut container));
+    definition.container_definitions.push(container);
+    manifest
+        .secrets
+        .extend(secrets.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())));
+    manifest.definitions.push(definition);
+    manifest.services.push(wanted);
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A scalar as text; empty when absent.
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+// === impl Target ===
+
+impl Target {
+    /// An empty default cluster.
+    pub(super) fn new(project: &str) -> Self {
+        Self {
+            prefix: plain_name(project),
+            cluster: "default".to_owned(),
+            bare_volumes: BTreeSet::new(),
+            has_task_network: true,
+        }
+    }
+}
+
+// === impl Scope ===
+
+impl<'a> Scope<'a> {
+    fn of<'b>(&'b mut self, kind: &'static str, key: &'b str, value: &'b Value) -> Scope<'b> {
+        Scope { project: self.project, target: self.target, kind, key, value, report: self.report }
+    }
+
+    fn services(&self) -> &'a Value {
+        &self.project.model["services"]
+    }
+
+    fn error(&mut self, message: impl Display) {
+        let line = format!("{} {}: {message}", self.kind, self.key);
+        if !self.report.errors.contains(&line) {
+            self.report.errors.push(line);
+        }
+    }
+
+    fn note(&mut self, message: impl Display) {
+        let line = format!("{} {}: {message}", self.kind, self.key);
+        if !self.report.notes.contains(&line) {
+            self.report.notes.push(line);
+        }
+    }
+
+    /// Reports the keys of a mapping that have no effect, and rejects those in neither list.
+    fn keys(&mut self, path: &str, value: &Value, obeyed: &[&str], no_effect: &[&str]) {
+        for (key, value) in entries(value).filter(|(key, _)| !obeyed.contains(key) && !key.starts_with("x-"))
+        {
+            if !no_effect.contains(&key) {
+                self.error(format!("`{path}{key}` is not supported"));
+            } else if *value != false && value.as_object().is_none_or(|members| !members.is_empty()) {
+                self.note(format!("`{path}{key}` has no effect"));
+            }
+        }
     }
 }
 

@@ -17,7 +17,13 @@ pub(super) struct Manifest {
     pub(super) definitions: Vec<RegisterTaskDefinitionRequest>,
     /// In the order in which they are made.
     pub(super) services: Vec<Wanted>,
-    pub(super) secrets: Vec<Secret>,
+    /// Names and values.
+    pub(super) secrets: Vec<(String, String)>,
+    pub(super) networks: Vec<Network>,
+    /// The name that Compose gives the project; none for a manifest.
+    pub(super) project: Option<String>,
+    /// Services of inactive profiles, which are neither deployed nor pruned.
+    pub(super) inactive: Vec<String>,
     /// What people should know.
     pub(super) notes: Vec<String>,
 }
@@ -28,8 +34,48 @@ pub(super) struct Wanted {
     pub(super) request: CreateServiceRequest,
     pub(super) exposed: Vec<Exposed>,
     pub(super) scaling: Option<Scaling>,
-    /// Others are made once it is stable.
-    pub(super) is_awaited: bool,
+    pub(super) depends_on: Vec<Dependency>,
+    /// It is expected to exit, and is not run again once it has completed.
+    pub(super) is_one_shot: bool,
+}
+
+/// A service that must reach a condition before another one is deployed.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Dependency {
+    pub(super) service: String,
+    pub(super) condition: Condition,
+    pub(super) is_required: bool,
+    /// A new task definition of the dependency also redeploys the dependent service.
+    pub(super) restarts: bool,
+}
+
+/// What a service is waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    Started,
+    Healthy,
+    Completed,
+    /// It has completed, or has run for so long that it is probably a server.
+    Settled,
+}
+
+/// A Compose network.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Network {
+    /// The name of its security group.
+    pub(super) group: String,
+    pub(super) is_internal: bool,
+    /// Another project defines it.
+    pub(super) is_external: bool,
+}
+
+/// The transport protocols of a published port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Transport {
+    #[default]
+    Tcp,
+    Udp,
+    Both,
 }
 
 /// A port that a load balancer has for a service.
@@ -40,12 +86,17 @@ pub(super) struct Exposed {
     pub(super) port: u16,
     /// Of the load balancer.
     pub(super) at: u16,
-    /// What is asked for to see whether a task is well.
+    /// The path of the health check. Empty: `/`, unless the target group has been given another.
     #[serde(default = "root")]
     pub(super) health_path: String,
     /// Connections are passed on as they are, and not request by request.
     #[serde(default)]
     pub(super) is_plain: bool,
+    #[serde(skip)]
+    pub(super) transport: Transport,
+    /// Empty: every address of the hosts.
+    #[serde(skip)]
+    pub(super) host_addresses: Vec<String>,
 }
 
 /// Between which counts a service follows its load.
@@ -71,6 +122,11 @@ fn root() -> String {
     "/".to_owned()
 }
 
+/// 32 hexadecimal digits that identify a text.
+pub(super) fn checksum(text: &str) -> String {
+    berth_process::backup::checksum(text.as_bytes())[..32].to_owned()
+}
+
 /// As names of services, clusters and namespaces may be.
 pub(super) fn plain_name(text: &str) -> String {
     let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { '-' };
@@ -84,7 +140,7 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
     let wrong = |text: String| Failure::usage(format!("{path}: {text}"));
     let mut manifest = Manifest { name: name.to_owned(), ..Manifest::default() };
     let Some(members) = document.as_object() else {
-        return Err(wrong("it is no object with `services` or `taskDefinitions`".to_owned()));
+        return Err(wrong("expected an object with `services` or `taskDefinitions`".to_owned()));
     };
     if members.contains_key("containerDefinitions") {
         manifest.definitions.push(message_of(document, path)?);
@@ -114,12 +170,13 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
                 }
             }
             "secrets" => {
-                manifest.secrets = serde_json::from_value(value.clone())
+                let secrets: Vec<Secret> = serde_json::from_value(value.clone())
                     .map_err(|error| wrong(format!("`secrets` has a name and a value of each: {error}")))?;
+                manifest.secrets = secrets.into_iter().map(|one| (one.name, one.value)).collect();
             }
             other => {
                 return Err(wrong(format!(
-                    "`{other}` is nothing that such a file has: taskDefinitions, services, secrets, namespace and name are"
+                    "`{other}` is not a manifest key: use taskDefinitions, services, secrets, namespace or name"
                 )));
             }
         }
@@ -141,13 +198,13 @@ fn service(document: &Value, path: &str) -> Result<Wanted, Failure> {
     let exposed = exposed.into_iter().map(serde_json::from_value).collect::<Result<_, _>>();
     let request: CreateServiceRequest = message_of(&request, path)?;
     if request.service_name().is_empty() || request.task_definition().is_empty() {
-        return Err(Failure::usage(format!("{path}: a service has a serviceName and a taskDefinition")));
+        return Err(Failure::usage(format!("{path}: a service needs a serviceName and a taskDefinition")));
     }
     Ok(Wanted {
         request,
         exposed: exposed.map_err(|error| wrong("expose", error))?,
         scaling: scaling.map(serde_json::from_value).transpose().map_err(|error| wrong("scaling", error))?,
-        is_awaited: false,
+        ..Wanted::default()
     })
 }
 
@@ -174,9 +231,9 @@ mod tests {
         assert_eq!((web.request.desired_count(), web.exposed[0].at), (2, 8080));
         assert_eq!(web.exposed[0].health_path, "/");
         for (wrong, said) in [
-            (json!([]), "no object"),
+            (json!([]), "expected an object"),
             (json!({"services": [{"serviceName": "web"}]}), "a taskDefinition"),
-            (json!({"service": []}), "`service` is nothing"),
+            (json!({"service": []}), "`service` is not a manifest key"),
             (
                 json!({"services": [{"serviceName": "web", "taskDefinition": "w", "expose": {"port": 80}}]}),
                 "`at`",

@@ -29,12 +29,6 @@ pub(in crate::cmd) struct Expose {
     /// What is asked for to see whether a task is well; any answer but a server error will do
     #[arg(long, value_name = "PATH", requires = "expose", default_value = "/")]
     health_path: String,
-    /// Connections are passed on as they are.
-    #[arg(skip)]
-    is_plain: bool,
-    /// Of the load balancer, where it is not that of the service.
-    #[arg(skip)]
-    name: Option<String>,
 }
 
 /// What a service is reached by.
@@ -48,17 +42,6 @@ pub(in crate::cmd) struct Exposed {
 // === impl Expose ===
 
 impl Expose {
-    /// A port of a container at another one of a load balancer, which has this name.
-    pub(in crate::cmd) fn new(
-        (port, at): (u16, u16),
-        health_path: &str,
-        is_plain: bool,
-        name: String,
-    ) -> Self {
-        let health_path = health_path.to_owned();
-        Self { expose: Some(at), port: Some(port), health_path, is_plain, name: Some(name) }
-    }
-
     /// Makes the load balancer, puts it into the request, and says where it answers.
     pub(in crate::cmd) async fn prepare(
         &self,
@@ -73,27 +56,22 @@ impl Expose {
         let definition = session.client.call(asked).await?.task_definition.unwrap_or_default();
         let container = container(&definition, port)?;
         let has_address = definition.network_mode() == NetworkMode::Awsvpc;
-        let name = name(self.name.as_deref().unwrap_or_else(|| request.service_name()));
-        let protocol = if self.is_plain { "TCP" } else { "HTTP" };
-        let of_requests = |value: &str| (!self.is_plain).then(|| value.to_owned());
+        let name = name(request.service_name());
+        let protocol = "HTTP";
         let group = CreateTargetGroupRequest {
             name: Some(name.clone()),
             protocol: Some(protocol.to_owned()),
             port: Some(port.into()),
             target_type: Some(if has_address { "ip" } else { "instance" }.to_owned()),
-            health_check_path: of_requests(&self.health_path),
+            health_check_path: Some(self.health_path.clone()),
             health_check_interval_seconds: Some(10),
             healthy_threshold_count: Some(2),
-            matcher: of_requests("200-499").map(|codes| Matcher { http_code: Some(codes), grpc_code: None }),
+            matcher: Some(Matcher { http_code: Some("200-499".to_owned()), grpc_code: None }),
             ..CreateTargetGroupRequest::default()
         };
         let made = session.client.call(group).await?.target_groups;
         let group = made.into_iter().next().and_then(|group| group.target_group_arn);
-        let balancer = CreateLoadBalancerRequest {
-            name: Some(name),
-            r#type: self.is_plain.then(|| "network".to_owned()),
-            ..CreateLoadBalancerRequest::default()
-        };
+        let balancer = CreateLoadBalancerRequest { name: Some(name), ..CreateLoadBalancerRequest::default() };
         let made = session.client.call(balancer).await?.load_balancers;
         let balancer = made.into_iter().next().unwrap_or_default();
         let forward = Action {
@@ -133,8 +111,7 @@ impl Expose {
         let found = session.client.call(asked).await?.load_balancers;
         let port = if expose == 80 { String::new() } else { format!(":{expose}") };
         let host = found.first().map(address).unwrap_or_default();
-        let address =
-            if self.is_plain { format!("{host}:{expose}") } else { format!("http://{host}{port}/") };
+        let address = format!("http://{host}{port}/");
         Ok(Some(Exposed { address, ..made }))
     }
 }

@@ -12,7 +12,7 @@ use crate::context::Session;
 use crate::failure::Failure;
 
 /// Makes what is missing, and names the rule that sends requests to the service.
-pub(super) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
+pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
     for behind in balancers.iter_mut().filter(|behind| behind.advanced_configuration.is_none()) {
         let arn = behind.target_group_arn().to_owned();
         let group = describe(session, &arn).await?;
@@ -46,7 +46,7 @@ pub(super) async fn complete(session: &Session, balancers: &mut [Behind]) -> Res
 }
 
 /// Updates the production rules of a running service after its listeners have changed.
-pub(super) async fn refresh(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
+pub(in crate::cmd) async fn refresh(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
     for behind in balancers {
         let arn = behind.target_group_arn().to_owned();
         if let Some(advanced) = &mut behind.advanced_configuration {

@@ -1,100 +1,145 @@
-//! Compose files as people write them.
+//! The mapping of Compose files to services.
 
+use super::super::manifest::{Condition, Transport};
 use super::*;
 
-fn parse(yaml: &str) -> Value {
-    serde_yaml_ng::from_str(yaml).expect("YAML")
+fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("compose.yaml");
+    std::fs::write(&file, yaml).unwrap();
+    let options = load::Options { files: vec![file], name: Some("shop".to_owned()), ..Default::default() };
+    read(&load::load(&options)?, target)
 }
 
-fn around() -> Surroundings {
-    let variables = [("TAG".to_owned(), "7".to_owned())].into();
-    Surroundings { folder: PathBuf::from("/srv/shop"), variables }
+fn mapped(yaml: &str) -> Manifest {
+    read_for(yaml, &Target::new("shop")).unwrap()
 }
 
-fn read(yaml: &str) -> Result<Manifest, String> {
-    super::read(&parse(yaml), "shop", &around())
+/// For each container path: the volume in the definition, and the persistent volume.
+fn mounts(manifest: &Manifest, index: usize) -> Vec<(&str, Option<&str>)> {
+    let container = &manifest.definitions[index].container_definitions[0];
+    let persistent = |name| container.docker_labels.get(&format!("berth.volume.{name}")).map(String::as_str);
+    container.mount_points.iter().map(|one| (one.source_volume(), persistent(one.source_volume()))).collect()
 }
 
 #[test]
-fn services_reach_each_other_by_name_and_people_reach_what_is_published() {
-    let manifest = read(
+fn a_service_has_its_names_on_each_of_its_networks() {
+    let manifest = mapped(
         "
-name: shop
 services:
-  web:
-    image: shop/web:${TAG}
-    command: serve --port 5000 'two words'
-    ports: ['8000:5000']
-    environment:
-      - STORE=cache:6379
-      - TAG
-    depends_on: [cache]
-    deploy: {replicas: 2, resources: {limits: {cpus: '0.5', memory: 256m}}}
-    healthcheck: {test: 'curl -f localhost:5000', interval: 1m30s, retries: 3}
-  cache:
-    image: redis:alpine
-    volumes: ['store:/data', './redis.conf:/etc/redis.conf:ro']
-  docs:
-    image: docs
-    profiles: [never]
-volumes: {store: }
-",
-    )
-    .expect("it is right");
-    let names: Vec<&str> = manifest.services.iter().map(|one| one.request.service_name()).collect();
-    assert_eq!(names, ["shop-cache", "shop-web"], "who is needed comes first");
-    assert!(manifest.services[0].is_awaited && !manifest.services[1].is_awaited);
-    let cache = manifest.services[0].request.service_connect_configuration.as_ref().expect("it has a name");
-    let alias = &cache.services[0].client_aliases[0];
-    assert_eq!((alias.dns_name(), alias.port()), ("cache", 6379), "its image is known");
-    let web = &manifest.services[1];
-    let expected = Exposed { port: 5000, at: 8000, health_path: "/".to_owned(), is_plain: true };
-    assert_eq!((web.request.desired_count(), web.exposed.as_slice()), (2, &[expected][..]));
-    let container = &manifest.definitions[1].container_definitions[0];
-    assert_eq!(container.command, ["serve", "--port", "5000", "two words"]);
-    assert_eq!((container.image(), container.memory()), ("shop/web:7", 256));
-    assert_eq!(manifest.definitions[1].cpu(), "512", "it may use no more");
-    assert_eq!(container.environment.len(), 2, "one of them is from the surroundings");
-    let health = container.health_check.as_ref().expect("it has one");
-    assert_eq!((health.command[0].as_str(), health.interval), ("CMD-SHELL", Some(90)));
-    let volumes = &manifest.definitions[0].volumes;
-    assert_eq!(volumes[0].host.as_ref().expect("a path").source_path(), "/srv/shop/redis.conf");
-    assert!(volumes[1].docker_volume_configuration.is_some());
+  db: {image: a, container_name: main_db, networks: {back: {aliases: [sql.example.com]}, front: }}
+  app: {image: a, links: ['db:store'], networks: [front]}
+networks: {back: {internal: true}, front: {name: edge, external: true}}",
+    );
+    let networks: Vec<_> =
+        manifest.networks.iter().map(|one| (one.group.as_str(), one.is_internal)).collect();
+    assert_eq!(networks, [("compose/default/shop_back", true), ("compose/default/edge", false)]);
+    let aliases =
+        &manifest.services[0].request.service_connect_configuration.as_ref().unwrap().network_aliases;
+    assert_eq!(aliases[0].names, ["db", "main_db", "sql.example.com", "store"]);
+    assert_eq!(aliases[1].names, ["db", "main_db", "store"]);
 }
 
 #[test]
-fn what_could_not_be_obeyed_is_refused_with_what_to_do() {
-    let rows = [
-        ("services: {web: {build: .}}", "service web: `build` is not supported: build the image"),
-        ("services: {web: {image: a, pid: host}}", "`pid` is not supported"),
-        ("services: {web: {image: a, depends_on: [b]}}", "goes in a circle: web"),
-        ("services: {a: {image: a, networks: [x]}, b: {image: b}}", "different networks"),
-        ("services: {web: {image: a, ports: ['53:53/udp']}}", "write it as HOST:CONTAINER"),
-        ("services: {web: {image: a, ports: ['1.2.3.4:80:80']}}", "write it as HOST:CONTAINER"),
-        ("services: {web: {image: a, restart: 'no'}}", "`berth run` runs something once"),
-        ("services: {web: {image: a, mem_limit: much}}", "`much` is no size"),
-        ("services: {web: {image: a, command: \"a 'b\"}}", "a quote that does not end"),
-        (
-            "services: {web: {image: a, deploy: {update_config: {}}}}",
-            "`deploy.update_config` is not supported",
-        ),
-        (
-            "services: {web: {image: a, deploy: {resources: {reservations: {devices: []}}}}}",
-            "`deploy.resources.reservations.devices` is not supported",
-        ),
-        ("services: {web: {image: a, networks: {back: {aliases: [b]}}}}", "`networks.back.aliases` is not"),
-        (
-            "services: {web: {image: a, depends_on: {b: {condition: service_completed_successfully}}}}",
-            "`berth run` runs something once",
-        ),
-        ("services: {web: {image: a, volumes: [{type: tmpfs, target: /a}]}}", "of the type \"tmpfs\""),
-        ("services: {web: {image: a}}\nvolumes: {a: {external: true}}", "`volumes.a.external` is not"),
-        ("services: {web: {image: '${NONE:?which}'}}", "the variable NONE is missing: which"),
-        ("services: {web: {}}", "it has no image"),
-        ("services: {web: {image: a}}\nconfigs: {}", "`configs` of a Compose file"),
-    ];
-    for (yaml, said) in rows {
-        let reason = read(yaml).expect_err(yaml);
-        assert!(reason.contains(said), "{yaml}: {reason}");
+fn only_ports_are_published() {
+    let manifest = mapped(
+        "services: {a: {image: a, expose: [9], ports: ['53:53', '53:53/udp', '127.0.0.1:81-82:91-92']}}",
+    );
+    let ports: Vec<_> = manifest.services[0]
+        .exposed
+        .iter()
+        .map(|one| (one.at, one.port, one.transport, one.host_addresses.len()))
+        .collect();
+    assert_eq!(
+        ports,
+        [(53, 53, Transport::Both, 0), (81, 91, Transport::Tcp, 1), (82, 92, Transport::Tcp, 1)]
+    );
+    let bridge = Target { has_task_network: false, ..Target::new("shop") };
+    let manifest = read_for("services: {a: {image: a, expose: [9]}}", &bridge).unwrap();
+    assert!(manifest.definitions[0].container_definitions[0].port_mappings.is_empty());
+    assert!(read_for("services: {a: {image: a, ports: ['127.0.0.1:80:80']}}", &bridge).is_err());
+}
+
+#[test]
+fn data_on_a_host_is_persistent_for_every_service_that_mounts_it() {
+    let manifest = mapped("
+services:
+  one: {image: a, volumes: ['data:/a', '/srv/app-x:/b', '/srv/app/x:/c:ro', '/var/run/docker.sock:/d', 'nas:/e', '/files']}
+  two: {image: a, volumes_from: ['one:ro']}
+volumes: {data: , nas: {driver_opts: {type: nfs, o: addr=nas, device: ':/x'}}}");
+    let own = mounts(&manifest, 0);
+    assert_eq!(own[0], ("shop_data", Some("shop_data")));
+    assert_ne!(own[1].0, own[2].0);
+    assert_eq!(
+        own.iter().map(|one| one.1.is_some()).collect::<Vec<_>>(),
+        [true, true, false, false, false, true]
+    );
+    assert_eq!(mounts(&manifest, 1), own);
+    assert!(
+        manifest.definitions[1].container_definitions[0].mount_points.iter().all(ecs::MountPoint::read_only)
+    );
+}
+
+#[test]
+fn a_volume_of_an_earlier_release_keeps_its_docker_name_even_after_it_was_unmounted() {
+    let old = ecs::Volume {
+        name: Some("data".to_owned()),
+        docker_volume_configuration: Some(Default::default()),
+        ..Default::default()
+    };
+    let mut deployed = ecs::TaskDefinition { volumes: vec![old], ..Default::default() };
+    let kept = [("data", Some("shop_data"))];
+    for (volumes, expected) in [("'data:/a'", &kept[..]), ("", &[]), ("'data:/a'", &kept)] {
+        let target =
+            Target { bare_volumes: bare_volumes(&deployed).into_iter().collect(), ..Target::new("shop") };
+        let yaml = format!("services: {{db: {{image: a, volumes: [{volumes}]}}}}\nvolumes: {{data: }}");
+        let mut manifest = read_for(&yaml, &target).unwrap();
+        assert_eq!(mounts(&manifest, 0), expected);
+        let next = manifest.definitions.remove(0);
+        (deployed.container_definitions, deployed.volumes) = (next.container_definitions, next.volumes);
+    }
+}
+
+#[test]
+fn jobs_run_once_and_before_the_services_that_need_them() {
+    let manifest = mapped("
+services:
+  app: {image: a, restart: 'on-failure:2', expose: [80], depends_on: {migrate: {condition: service_completed_successfully}}}
+  migrate: {image: a}
+  queue: {image: a}
+  seed: {image: a, restart: on-failure}");
+    let rows: Vec<_> = manifest
+        .services
+        .iter()
+        .map(|one| {
+            (
+                one.request.service_name(),
+                one.is_one_shot,
+                one.request.restart_policy.map(|it| it.max_attempts),
+            )
+        })
+        .collect();
+    assert_eq!(
+        rows,
+        [
+            ("shop-migrate", true, Some(Some(0))),
+            ("shop-queue", false, None),
+            ("shop-seed", true, Some(None)),
+            ("shop-app", false, Some(Some(2)))
+        ]
+    );
+    assert_eq!(manifest.services[3].depends_on[0].condition, Condition::Completed);
+}
+
+#[test]
+fn all_unsupported_keys_are_reported_at_once() {
+    let yaml = "
+services:
+  a: {image: a, build: ., colour: red, ports: ['80:80'], networks: {lan: {ipv4_address: 10.0.0.2}}}
+  b: {image: a, restart: sometimes, ports: ['80:81', '9:9/sctp']}
+networks: {lan: {driver: macvlan}}";
+    let errors = read_for(yaml, &Target::new("shop")).unwrap_err().join("\n");
+    for part in ["`build`", "`colour`", "ipv4_address", "sometimes", "port 80 is also", "sctp", "macvlan"] {
+        assert!(errors.contains(part), "{part}: {errors}");
     }
 }

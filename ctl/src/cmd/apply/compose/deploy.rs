@@ -1,0 +1,162 @@
+//! `deploy`, `scale` and `restart`: how many tasks run, where, and what happens when one exits.
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::super::manifest::Wanted;
+use super::dependencies::must_complete;
+use super::{Scope, entries, items, text};
+
+/// Compose never replaces an unhealthy container, so files give no hint of how long a start may take.
+const GRACE_PERIOD_S: i32 = 3_600;
+/// Source: ECS quotas, "Tasks per service".
+const REPLICAS: i32 = 5_000;
+
+pub(super) fn is_global(service: &Value) -> bool {
+    service["deploy"]["mode"] == "global"
+}
+
+/// None if the number is invalid.
+pub(super) fn replicas(service: &Value) -> Option<i32> {
+    let given = service["deploy"].get("replicas").or_else(|| service.get("scale"));
+    given.map_or(Some(1), |count| text(count).parse().ok()).filter(|count| (0..=REPLICAS).contains(count))
+}
+
+pub(super) fn map(scope: &mut Scope<'_>, wanted: &mut Wanted) {
+    let (service, request) = (scope.value, &mut wanted.request);
+    let obeyed = ["mode", "replicas", "resources", "restart_policy", "placement", "update_config"];
+    scope.keys("deploy.", &service["deploy"], &obeyed, &["labels", "endpoint_mode", "rollback_config"]);
+    match text(&service["deploy"]["mode"]).as_str() {
+        "" | "replicated" | "replicated-job" => request.desired_count = replicas(service),
+        "global" => request.scheduling_strategy = Some(ecs::SchedulingStrategy::Daemon.into()),
+        other => scope.error(format!("`deploy.mode: {other}` is not supported")),
+    }
+    if replicas(service).is_none() {
+        scope.error(format!("the number of replicas must be between 0 and {REPLICAS}"));
+    }
+    request.health_check_grace_period_seconds = Some(GRACE_PERIOD_S);
+    request.restart_policy = restart(scope);
+    wanted.is_one_shot = request.restart_policy.is_some()
+        && (is_job(scope.services(), scope.key) || !is_server(scope.services(), scope.key));
+    request.placement_constraints = placement(scope);
+    request.deployment_configuration = update(scope, wanted.is_one_shot);
+}
+
+/// Names the services that Compose would leave stopped and that may well be jobs.
+pub(super) fn note_default_restart(scope: &mut Scope<'_>) {
+    let services = scope.services();
+    let unset = entries(services)
+        .filter(|(key, one)| policy(one).is_empty() && !is_server(services, key) && !is_job(services, key));
+    let keys: Vec<&str> = unset.map(|(key, _)| key).collect();
+    if !keys.is_empty() {
+        scope.note(format!(
+            "services without `restart` are restarted when they exit ({}); `restart: \"no\"` runs one once",
+            keys.join(", ")
+        ));
+    }
+}
+
+fn is_job(services: &Value, key: &str) -> bool {
+    must_complete(services, key) || services[key]["deploy"]["mode"] == "replicated-job"
+}
+
+fn is_server(services: &Value, key: &str) -> bool {
+    let service = &services[key];
+    entries(services).any(|(_, other)| other["depends_on"][key]["condition"] == "service_healthy")
+        || !items(&service["ports"]).is_empty()
+        || !items(&service["expose"]).is_empty()
+        || !service["healthcheck"]["test"].is_null()
+}
+
+fn policy(service: &Value) -> String {
+    text(service["deploy"]["restart_policy"].get("condition").unwrap_or_else(|| &service["restart"]))
+}
+
+fn restart(scope: &mut Scope<'_>) -> Option<ecs::ServiceRestartPolicy> {
+    let (given, policy) = (&scope.value["deploy"]["restart_policy"], policy(scope.value));
+    scope.keys("deploy.restart_policy.", given, &["condition", "max_attempts"], &["delay", "window"]);
+    let (attempts, is_job) = (text(&given["max_attempts"]), is_job(scope.services(), scope.key));
+    let max_attempts = match policy.split_once(':').unwrap_or((&policy, &attempts)) {
+        ("no" | "none" | "false", _) => Some(0),
+        ("", _) if is_job => Some(0),
+        ("always" | "unless-stopped" | "any", _) if is_job => {
+            scope.note("it has to complete, so it is restarted only when it fails");
+            None
+        }
+        ("" | "always" | "unless-stopped" | "any", attempts) => {
+            if !attempts.is_empty() {
+                scope.note("a limit on restarts has no effect without `on-failure`");
+            }
+            return None;
+        }
+        ("on-failure", "" | "0") => None,
+        ("on-failure", count) if count.parse::<u16>().is_ok() => count.parse().ok(),
+        _ => {
+            scope.error(format!(
+                "invalid restart policy {policy:?}: use no, always, unless-stopped or on-failure[:COUNT]"
+            ));
+            return None;
+        }
+    };
+    if is_global(scope.value) {
+        if is_job || max_attempts == Some(0) {
+            scope.error("a global service that runs once is not supported");
+        }
+        scope.note("a global service is restarted whenever it exits");
+        return None;
+    }
+    Some(ecs::ServiceRestartPolicy { only_on_failure: Some(true), max_attempts })
+}
+
+fn update(scope: &mut Scope<'_>, is_one_shot: bool) -> Option<ecs::DeploymentConfiguration> {
+    let given = &scope.value["deploy"]["update_config"];
+    scope.keys(
+        "deploy.update_config.",
+        given,
+        &["order", "failure_action"],
+        &["parallelism", "delay", "monitor", "max_failure_ratio"],
+    );
+    let mut configuration = ecs::DeploymentConfiguration::default();
+    let is_exclusive = scope.value["network_mode"] == "host"
+        || scope.value["deploy"]["placement"]["max_replicas_per_node"] == 1;
+    if given["order"] == "stop-first" || is_one_shot || is_exclusive {
+        (configuration.minimum_healthy_percent, configuration.maximum_percent) = (Some(0), Some(100));
+    }
+    if let Some(action @ ("pause" | "rollback")) = given["failure_action"].as_str() {
+        let breaker = configuration.deployment_circuit_breaker.get_or_insert_default();
+        (breaker.enable, breaker.rollback) = (Some(true), Some(action == "rollback"));
+    }
+    Some(configuration).filter(|it| *it != ecs::DeploymentConfiguration::default())
+}
+
+fn placement(scope: &mut Scope<'_>) -> Vec<ecs::PlacementConstraint> {
+    let given = &scope.value["deploy"]["placement"];
+    scope.keys("deploy.placement.", given, &["constraints", "max_replicas_per_node"], &["preferences"]);
+    let mut constraints = Vec::new();
+    let mut add = |kind: ecs::PlacementConstraintType, expression| {
+        constraints.push(ecs::PlacementConstraint { r#type: Some(kind.into()), expression })
+    };
+    for rule in items(&given["constraints"]).iter().map(text) {
+        let parts = ["==", "!="]
+            .into_iter()
+            .find_map(|sign| Some((rule.trim().strip_prefix("node.labels.")?.split_once(sign)?, sign)));
+        match parts {
+            Some(((name, value), sign)) => add(
+                ecs::PlacementConstraintType::MemberOf,
+                Some(format!("attribute:{} {sign} {}", name.trim(), value.trim())),
+            ),
+            None => scope.note(format!(
+                "the constraint {rule:?} has no effect: only `node.labels.ATTRIBUTE` selects hosts"
+            )),
+        }
+    }
+    match given["max_replicas_per_node"].as_u64() {
+        Some(2..) => scope.error("`deploy.placement.max_replicas_per_node` above 1 is not supported"),
+        _ if is_global(scope.value) => {}
+        limit if limit == Some(1) || scope.value["network_mode"] == "host" => {
+            add(ecs::PlacementConstraintType::DistinctInstance, None)
+        }
+        _ => {}
+    }
+    constraints
+}

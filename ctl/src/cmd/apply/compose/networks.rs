@@ -1,0 +1,128 @@
+//! `networks`, `network_mode` and `links`: a security group for each network, and the names of a service in it.
+
+use std::collections::BTreeSet;
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::super::manifest::Network;
+use super::{Scope, entries, items, text};
+
+/// Source: ECS API, `AwsVpcConfiguration.securityGroups`.
+const NETWORKS_PER_SERVICE: usize = 5;
+
+/// Maps a top-level network.
+pub(super) fn network(scope: &mut Scope<'_>) -> Option<Network> {
+    let given = scope.value;
+    let obeyed = ["name", "driver", "internal", "external", "attachable"];
+    scope.keys("", given, &obeyed, &["ipam", "labels", "enable_ipv4", "enable_ipv6", "driver_opts"]);
+    let driver = text(&given["driver"]);
+    if !["", "bridge", "overlay"].contains(&driver.as_str()) {
+        scope.error(format!("the driver {driver} is not supported"));
+    }
+    // These promise protection, so ignoring them is not safe.
+    for (option, _) in entries(&given["driver_opts"]) {
+        if ["encrypted", "enable_icc", "host_binding_ipv4"].iter().any(|end| option.ends_with(end)) {
+            scope.error(format!("`driver_opts.{option}` is not supported"));
+        }
+    }
+    let network = Network {
+        group: group(scope, scope.key),
+        is_internal: given["internal"] == true,
+        is_external: given["external"] == true,
+    };
+    scope.target.has_task_network.then_some(network)
+}
+
+/// Puts a service on its networks, and returns its network mode.
+pub(super) fn attach(
+    scope: &mut Scope<'_>,
+    request: &mut ecs::CreateServiceRequest,
+    networks: &mut Vec<Network>,
+) -> ecs::NetworkMode {
+    request.service_connect_configuration =
+        Some(ecs::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() });
+    let mut joined = Vec::new();
+    match text(&scope.value["network_mode"]).as_str() {
+        "" => {}
+        "host" => return ecs::NetworkMode::Host,
+        "none" => return ecs::NetworkMode::None,
+        "bridge" | "default" => {
+            let group = format!("compose/{}/{}/bridge", scope.target.cluster, scope.target.prefix);
+            if !networks.iter().any(|one| one.group == group) {
+                networks.push(Network { group: group.clone(), is_internal: false, is_external: false });
+            }
+            joined.push(aliases(scope, group, &[]));
+        }
+        other => scope.error(format!(
+            "`network_mode: {other}` is not supported: put both containers in one task definition"
+        )),
+    }
+    for (key, given) in entries(&scope.value["networks"]) {
+        scope.keys(&format!("networks.{key}."), given, &["aliases"], &["priority", "gw_priority"]);
+        joined.push(aliases(scope, group(scope, key), items(&given["aliases"])));
+    }
+    if joined.len() > NETWORKS_PER_SERVICE {
+        scope.error(format!("more than {NETWORKS_PER_SERVICE} networks are not supported"));
+    }
+    if !scope.target.has_task_network {
+        let all = &scope.project.model["networks"];
+        if entries(all).count() > 1 || entries(all).any(|(_, one)| one["internal"] == true) {
+            scope.error("separate and internal networks need agents that run as root and have nftables");
+        }
+        return ecs::NetworkMode::Bridge;
+    }
+    let security_groups = joined.iter().map(|one| one.security_group().to_owned()).collect();
+    let own = ecs::AwsVpcConfiguration {
+        subnets: vec!["default".to_owned()],
+        security_groups,
+        ..Default::default()
+    };
+    request.network_configuration = Some(ecs::NetworkConfiguration { awsvpc_configuration: Some(own) });
+    request.service_connect_configuration = Some(ecs::ServiceConnectConfiguration {
+        enabled: Some(true),
+        namespace: Some(scope.target.prefix.clone()),
+        network_aliases: joined,
+        ..Default::default()
+    });
+    ecs::NetworkMode::Awsvpc
+}
+
+fn group(scope: &Scope<'_>, key: &str) -> String {
+    format!("compose/{}/{}", scope.target.cluster, text(&scope.project.model["networks"][key]["name"]))
+}
+
+/// The names that Docker would resolve to the service's containers.
+fn aliases(scope: &mut Scope<'_>, group: String, given: &[serde_json::Value]) -> ecs::NetworkAliases {
+    let (key, service) = (scope.key, scope.value);
+    let mut names: BTreeSet<String> =
+        given.iter().chain([&service["container_name"], &service["hostname"]]).map(text).collect();
+    names.insert(key.to_owned());
+    if service["container_name"].is_null() {
+        names.insert(format!("{}-{key}-1", scope.project.name));
+    }
+    let links = || {
+        entries(scope.services())
+            .flat_map(|(_, other)| items(&other["links"]))
+            .filter_map(|link| link.as_str()?.split_once(':'))
+    };
+    let own: Vec<&str> = links().filter(|(to, _)| *to == key).map(|(_, alias)| alias).collect();
+    let is_ambiguous = |alias: &&&str| {
+        (**alias != key && scope.services().get(**alias).is_some())
+            || links().any(|(to, other)| to != key && other == **alias)
+    };
+    if let Some(alias) = own.iter().find(is_ambiguous) {
+        scope.error(format!("the link alias {alias} also names another service, which is not supported"));
+    }
+    names.extend(own.into_iter().map(str::to_owned));
+    names.remove("");
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|one| one.is_ascii_alphanumeric() || b"-_".contains(&one))
+    };
+    let (names, invalid): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| name.split('.').all(is_label));
+    for name in invalid {
+        scope.note(format!("{name:?} is not a valid DNS name and does not resolve"));
+    }
+    ecs::NetworkAliases { security_group: Some(group), names }
+}

@@ -1,0 +1,144 @@
+//! `ports` and `expose`: port mappings, and the ports that load balancers publish.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::Value;
+
+use super::super::manifest::{Exposed, Transport, Wanted, checksum};
+use super::{Scope, items, text};
+
+/// The controller's limit on target groups of a service with network aliases.
+const PUBLISHED: usize = 250;
+/// Where a port is published when the file names none: below the ephemeral ports of Linux.
+const CHOSEN: std::ops::Range<u16> = 20_000..32_000;
+
+/// `others` are the services mapped so far.
+pub(super) fn map(
+    scope: &mut Scope<'_>,
+    mode: ecs::NetworkMode,
+    others: &[Wanted],
+) -> (Vec<ecs::PortMapping>, Vec<Exposed>) {
+    let given = items(&scope.value["ports"]);
+    if matches!(mode, ecs::NetworkMode::Host | ecs::NetworkMode::None) {
+        if !given.is_empty() {
+            scope.note("`ports` has no effect in this network mode");
+        }
+        return Default::default();
+    }
+    let (mut mapped, mut published) = (BTreeSet::new(), Vec::<Exposed>::new());
+    let others: Vec<&Exposed> = others.iter().flat_map(|other| &other.exposed).collect();
+    for one in given {
+        scope.keys(
+            "ports.",
+            one,
+            &["target", "published", "protocol", "host_ip", "app_protocol", "name", "mode"],
+            &[],
+        );
+        let is_free = |at: u16| !others.iter().copied().chain(&published).any(|other| other.at == at);
+        let parsed = port(scope, one, is_free);
+        let added = parsed.and_then(|port| {
+            if others.iter().copied().any(|other| collides(other, &port)) {
+                return Err(format!("port {} is also published by another service", port.at));
+            }
+            if mode == ecs::NetworkMode::Bridge && !port.host_addresses.is_empty() {
+                return Err(
+                    "a host address in `ports` needs agents that run as root and have nftables".to_owned()
+                );
+            }
+            mapped.insert((port.port, port.transport == Transport::Udp));
+            merge(&mut published, port)
+        });
+        added.unwrap_or_else(|error| scope.error(error));
+    }
+    if published.len() > PUBLISHED {
+        scope.error(format!(
+            "more than {PUBLISHED} published ports are not supported: use `network_mode: host`"
+        ));
+    }
+    // Every port is reachable from the service's networks. In bridge mode a mapping would also open it to the outside.
+    for one in items(&scope.value["expose"]).iter().filter(|_| mode == ecs::NetworkMode::Awsvpc).map(text) {
+        let (port, protocol) = one.split_once('/').unwrap_or((&one, "tcp"));
+        mapped.extend(number(port).ok().map(|port| (port, protocol == "udp")));
+    }
+    let mapping = |(port, is_udp): (u16, bool)| ecs::PortMapping {
+        container_port: Some(port.into()),
+        protocol: is_udp.then(|| ecs::TransportProtocol::Udp.into()),
+        name: Some(format!("{}-{port}", if is_udp { "udp" } else { "port" })),
+        ..Default::default()
+    };
+    (mapped.into_iter().map(mapping).collect(), published)
+}
+
+fn number(text: &str) -> Result<u16, String> {
+    text.parse()
+        .ok()
+        .filter(|port| *port > 0)
+        .ok_or_else(|| format!("{text:?} is not a port from 1 to 65535"))
+}
+
+fn port(scope: &mut Scope<'_>, given: &Value, is_free: impl Fn(u16) -> bool) -> Result<Exposed, String> {
+    let port = number(&text(&given["target"]))?;
+    let transport = match text(&given["protocol"]).to_lowercase().as_str() {
+        "" | "tcp" => Transport::Tcp,
+        "udp" => Transport::Udp,
+        other => return Err(format!("the protocol {other} in `ports` is not supported")),
+    };
+    let published = text(&given["published"]);
+    let (first, last) = match published.split_once('-').unwrap_or((&published, &published)) {
+        ("" | "0", _) => {
+            let sum = checksum(&format!("{}/{}/{port}", scope.target.prefix, scope.key));
+            (
+                CHOSEN.start + u16::from_str_radix(&sum[..4], 16).unwrap_or(0) % (CHOSEN.end - CHOSEN.start),
+                u16::MAX,
+            )
+        }
+        (first, last) => (number(first)?, number(last)?),
+    };
+    let host = text(&given["host_ip"]);
+    let host_addresses = match host.parse::<IpAddr>() {
+        _ if host.is_empty() => Vec::new(),
+        Ok(address) if address.is_unspecified() => Vec::new(),
+        Ok(IpAddr::V4(address)) => vec![address.to_string()],
+        Ok(address) if address.is_loopback() => {
+            scope.note("ports on ::1 are published on 127.0.0.1");
+            vec![Ipv4Addr::LOCALHOST.to_string()]
+        }
+        _ => return Err(format!("the host address {host} in `ports` is not supported: use an IPv4 address")),
+    };
+    let at = (first..=last).find(|at| is_free(*at)).unwrap_or(first);
+    let is_plain = given["app_protocol"] != "http" || transport == Transport::Udp;
+    Ok(Exposed { port, at, health_path: String::new(), is_plain, transport, host_addresses })
+}
+
+fn collides(one: &Exposed, other: &Exposed) -> bool {
+    let (ours, theirs) = (&one.host_addresses, &other.host_addresses);
+    one.at == other.at && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|it| theirs.contains(it)))
+}
+
+/// A published port has one listener, for all its protocols and addresses.
+fn merge(published: &mut Vec<Exposed>, new: Exposed) -> Result<(), String> {
+    let Some(known) = published.iter_mut().find(|known| known.at == new.at) else {
+        published.push(new);
+        return Ok(());
+    };
+    if known.port != new.port
+        || (known.transport != new.transport && known.host_addresses != new.host_addresses)
+    {
+        return Err(format!(
+            "publishing port {} twice with different container ports or host addresses is not supported",
+            new.at
+        ));
+    }
+    if known.transport != new.transport {
+        (known.transport, known.is_plain) = (Transport::Both, true);
+    } else if known.host_addresses.is_empty() || new.host_addresses.is_empty() {
+        known.host_addresses.clear();
+    } else {
+        known.host_addresses.extend(new.host_addresses);
+        known.host_addresses.sort();
+        known.host_addresses.dedup();
+    }
+    Ok(())
+}

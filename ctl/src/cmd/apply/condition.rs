@@ -1,0 +1,192 @@
+//! Waits for `depends_on` conditions and one-shot services. Only tasks of the newest deployment count.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as ecs;
+use tokio::time::{Instant, sleep};
+
+use super::deployed;
+use super::manifest::Condition;
+use crate::api;
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::time::unix_ms;
+use crate::view::service::primary;
+use crate::wait::POLL;
+
+/// A service that may be a job or a server is taken for a server when it has run this long.
+const SETTLED_MS: i64 = 20_000;
+/// Without a health check, a task that has run this long is healthy. The scheduler uses the same time.
+const HEALTHY_MS: i64 = 5_000;
+/// Failures per desired task after which a wait gives up, unless the restart policy has a limit.
+const ATTEMPTS: usize = 5;
+
+/// All waits of one apply, which share a deadline.
+pub(super) struct Waiter<'a> {
+    context: &'a Context,
+    session: Session,
+    deadline: Instant,
+}
+
+// === impl Waiter ===
+
+impl<'a> Waiter<'a> {
+    pub(super) fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
+        Self { context, session: session.patient(), deadline: Instant::now() + timeout }
+    }
+
+    pub(super) fn remaining(&self) -> Duration {
+        Duration::from_secs(self.deadline.saturating_duration_since(Instant::now()).as_secs())
+    }
+
+    /// Waits until a deleted service has no tasks. Returns the service if it is active.
+    pub(super) async fn until_not_draining(&self, name: &str) -> Result<Option<ecs::Service>, Failure> {
+        loop {
+            match deployed::service(&self.session, name).await? {
+                Some(service) if service.status() == "DRAINING" => self.pause(&service, "stop").await?,
+                other => return Ok(other.filter(|service| service.status() == "ACTIVE")),
+            }
+        }
+    }
+
+    pub(super) async fn until(&self, name: &str, condition: Condition) -> Result<(), Failure> {
+        let goal = match condition {
+            Condition::Started => "start",
+            Condition::Healthy => "become healthy",
+            Condition::Completed | Condition::Settled => "complete",
+        };
+        let failed = |reason: &str| {
+            Failure::wait_failed(format!("service {name} did not {goal}: {reason}"))
+                .hint(format!("see `berth ps --all --service {name}` and `berth logs TASK`"))
+        };
+        let first = deployed::service(&self.session, name).await?.unwrap_or_default();
+        let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
+        let is_checked = definition.container_definitions.iter().any(|one| one.health_check.is_some());
+        let progress = Progress::start(&self.context.output, &format!("waiting for {name} to {goal}"));
+        let mut seen = BTreeSet::new();
+        loop {
+            let service = deployed::service(&self.session, name).await?.unwrap_or_default();
+            let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
+            let deployment = primary(&service)
+                .filter(|it| is_current && !it.rollout_state_reason().contains("rolling back"));
+            let deployment = deployment.ok_or_else(|| failed("it was rolled back, changed or deleted"))?;
+            let filter = ecs::ListTasksRequest { started_by: deployment.id.clone(), ..Default::default() };
+            let arns = api::task_arns(&self.session, filter, false).await?;
+            let tasks = api::tasks(&self.session, &arns).await?.tasks;
+            seen.extend(arns);
+            let status = Status { deployment, tasks: &tasks, is_checked, now_ms: self.context.now_unix_ms() };
+            if let Some(outcome) = status.judge(condition).map_err(failed)? {
+                progress.done(&format!("{name} {outcome}"));
+                return Ok(());
+            }
+            let is_limited = service.restart_policy.is_some_and(|policy| policy.max_attempts.is_some());
+            let wanted = usize::try_from(deployment.desired_count() + deployment.completed_count())
+                .unwrap_or(0)
+                .max(1);
+            if !is_limited && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted {
+                return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
+            }
+            self.pause(&service, goal).await?;
+        }
+    }
+
+    async fn pause(&self, service: &ecs::Service, goal: &str) -> Result<(), Failure> {
+        if Instant::now() >= self.deadline {
+            let event = service.events.first().map_or("none", ecs::ServiceEvent::message);
+            return Err(Failure::timed_out(format!(
+                "timed out waiting for {} to {goal}",
+                service.service_name()
+            ))
+            .hint(format!("apply again to continue, or raise --timeout. Last event: {event}")));
+        }
+        sleep(POLL).await;
+        Ok(())
+    }
+}
+
+/// A deployment and its tasks at one moment.
+struct Status<'a> {
+    deployment: &'a ecs::Deployment,
+    tasks: &'a [ecs::Task],
+    is_checked: bool,
+    now_ms: i64,
+}
+
+// === impl Status ===
+
+impl Status<'_> {
+    /// How the condition was met, nothing if it is not yet, or why it will not be.
+    fn judge(&self, condition: Condition) -> Result<Option<&'static str>, &str> {
+        let deployment = self.deployment;
+        if deployment.rollout_state() == ecs::DeploymentRolloutState::Failed {
+            return Err(deployment.rollout_state_reason());
+        }
+        if deployment.abandoned_count() > 0 {
+            // The reason is recorded when the task has stopped.
+            return deployment.last_failure_reason.as_deref().map_or(Ok(None), Err);
+        }
+        if deployment.desired_count() == 0 {
+            return match (deployment.completed_count(), condition) {
+                (0, _) => Ok((deployment.rollout_state() == ecs::DeploymentRolloutState::Completed)
+                    .then_some("has no tasks")),
+                (_, Condition::Healthy) => Err("it exited"),
+                _ => Ok(Some("completed")),
+            };
+        }
+        let all = |test: &dyn Fn(&ecs::Task) -> bool| {
+            let count =
+                self.tasks.iter().filter(|task| task.last_status() == "RUNNING" && test(task)).count();
+            i32::try_from(count).is_ok_and(|count| count >= deployment.desired_count())
+        };
+        let have_run =
+            |ms: i64| all(&|task| task.started_at.as_ref().is_some_and(|at| self.now_ms - unix_ms(at) >= ms));
+        match condition {
+            Condition::Started => Ok(all(&|_| true).then_some("started")),
+            Condition::Healthy
+                if self.tasks.iter().any(|task| task.health_status() == ecs::HealthStatus::Unhealthy) =>
+            {
+                Err("its health check fails")
+            }
+            Condition::Healthy if self.is_checked => {
+                Ok(all(&|task| task.health_status() == ecs::HealthStatus::Healthy).then_some("is healthy"))
+            }
+            Condition::Healthy => Ok(have_run(HEALTHY_MS).then_some("is running")),
+            Condition::Completed => Ok(None),
+            Condition::Settled => {
+                Ok(have_run(SETTLED_MS).then_some("is still running; not waiting for it to exit"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_task_is_not_yet_healthy_or_complete() {
+        use ecs::HealthStatus::{Healthy, Unhealthy, Unknown};
+        let deployment = ecs::Deployment { desired_count: Some(1), ..Default::default() };
+        for (health, condition, expected) in [
+            (Unknown, Condition::Started, Some(true)),
+            (Unknown, Condition::Healthy, Some(false)),
+            (Healthy, Condition::Healthy, Some(true)),
+            (Unhealthy, Condition::Healthy, None),
+            (Healthy, Condition::Completed, Some(false)),
+        ] {
+            let task = ecs::Task {
+                last_status: Some("RUNNING".to_owned()),
+                health_status: Some(health.into()),
+                ..Default::default()
+            };
+            let status = Status { deployment: &deployment, tasks: &[task], is_checked: true, now_ms: 0 };
+            assert_eq!(
+                status.judge(condition).ok().map(|it| it.is_some()),
+                expected,
+                "{health:?} {condition:?}"
+            );
+        }
+    }
+}

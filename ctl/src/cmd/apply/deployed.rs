@@ -1,0 +1,136 @@
+//! Reads what earlier runs of `berth apply` deployed, and names the tags that they left.
+
+use std::collections::BTreeSet;
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::compose::load::Project;
+use super::compose::{self, Target};
+use crate::api;
+use crate::client::Operation;
+use crate::context::Session;
+use crate::failure::Failure;
+
+/// The project or manifest that owns a resource.
+pub(super) const OWNER: &str = "berth:manifest";
+/// A checksum of what the file specified.
+pub(super) const CHECKSUM: &str = "berth:checksum";
+/// The optional settings that the file specified, so that removing one resets it.
+pub(super) const SETTINGS: &str = "berth:settings";
+/// The name that Compose gives the project.
+pub(super) const PROJECT: &str = "berth:compose-project";
+
+/// Source: ECS agent, `task-eni`.
+const TASK_NETWORK: &str = "ecs.capability.task-eni";
+
+pub(super) fn tag<'a>(tags: &'a [ecs::Tag], key: &str) -> Option<&'a str> {
+    tags.iter().find(|tag| tag.key() == key).map(ecs::Tag::value)
+}
+
+pub(super) fn new_tag(key: &str, value: &str) -> ecs::Tag {
+    ecs::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) }
+}
+
+/// The response to a request for a resource that may not exist.
+pub(super) async fn find<R: Operation>(
+    session: &Session,
+    request: R,
+) -> Result<Option<R::Response>, Failure> {
+    match session.client.call(request).await {
+        Err(failure)
+            if ["NotFound)", "NotFoundException)"].iter().any(|end| failure.message.ends_with(end)) =>
+        {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
+/// The active services of the cluster.
+pub(super) async fn services(session: &Session) -> Result<Vec<ecs::Service>, Failure> {
+    let mut all = api::services(session, &api::service_arns(session).await?).await?.services;
+    all.retain(|service| service.status() == "ACTIVE");
+    Ok(all)
+}
+
+/// A service in any status.
+pub(super) async fn service(session: &Session, name: &str) -> Result<Option<ecs::Service>, Failure> {
+    Ok(api::services(session, &[name.to_owned()]).await?.services.pop())
+}
+
+/// A task definition and its tags.
+pub(super) async fn definition(
+    session: &Session,
+    reference: &str,
+) -> Result<(ecs::TaskDefinition, Vec<ecs::Tag>), Failure> {
+    let request = ecs::DescribeTaskDefinitionRequest {
+        task_definition: Some(reference.to_owned()),
+        include: vec![ecs::TaskDefinitionField::Tags.into()],
+    };
+    let response = session.client.call(request).await?;
+    Ok((response.task_definition.unwrap_or_default(), response.tags))
+}
+
+/// The newest active revision of a family.
+pub(super) async fn newest(
+    session: &Session,
+    family: &str,
+) -> Result<Option<(ecs::TaskDefinition, Vec<ecs::Tag>)>, Failure> {
+    let request = ecs::ListTaskDefinitionsRequest {
+        family_prefix: Some(family.to_owned()),
+        max_results: Some(1),
+        ..Default::default()
+    };
+    if session.client.call(request).await?.task_definition_arns.is_empty() {
+        return Ok(None);
+    }
+    definition(session, family).await.map(Some)
+}
+
+/// What the mapping of a Compose project needs to know about the cluster. `former_name` is what earlier releases called the project.
+pub(super) async fn target(
+    session: &Session,
+    project: &Project,
+    former_name: &str,
+) -> Result<Target, Failure> {
+    let mut target = Target {
+        cluster: crate::names::short(&session.cluster).to_owned(),
+        ..Target::new(&project.given_name)
+    };
+    let all = services(session).await?;
+    let names = |prefix: &str| -> BTreeSet<String> {
+        compose::entries(&project.model["services"])
+            .map(|(key, _)| compose::service_name(prefix, key))
+            .collect()
+    };
+    if !all.iter().any(|one| tag(&one.tags, OWNER) == Some(&target.prefix)) {
+        let former = names(former_name);
+        let is_same_project = |one: &&ecs::Service| {
+            let is_old = tag(&one.tags, SETTINGS).is_none() && tag(&one.tags, OWNER) == Some(former_name);
+            tag(&one.tags, PROJECT) == Some(&project.name) || (is_old && former.contains(one.service_name()))
+        };
+        if let Some(owner) = all.iter().find(is_same_project).and_then(|one| tag(&one.tags, OWNER)) {
+            owner.clone_into(&mut target.prefix);
+        }
+    }
+    let mut families = names(&target.prefix);
+    let own = all.iter().filter(|one| tag(&one.tags, OWNER) == Some(&target.prefix));
+    families.extend(own.map(|one| one.service_name().to_owned()));
+    for family in families {
+        let running = all.iter().find(|one| one.service_name() == family && one.task_definition.is_some());
+        let found = match running {
+            Some(running) => Some(definition(session, running.task_definition()).await?),
+            None => {
+                newest(session, &family).await?.filter(|(_, tags)| tag(tags, OWNER) == Some(&target.prefix))
+            }
+        };
+        target.bare_volumes.extend(found.iter().flat_map(|(one, _)| compose::bare_volumes(one)));
+    }
+    let capable = api::instance_arns(session, Some(format!("attribute:{TASK_NETWORK} exists"))).await?;
+    let has_networks = all
+        .iter()
+        .any(|one| one.network_configuration.is_some() && tag(&one.tags, OWNER) == Some(&target.prefix));
+    target.has_task_network =
+        has_networks || !capable.is_empty() || api::instance_arns(session, None).await?.is_empty();
+    Ok(target)
+}

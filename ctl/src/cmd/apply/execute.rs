@@ -1,0 +1,243 @@
+//! Executes a plan. It can stop after any request: the next plan finds what is left.
+
+use std::collections::BTreeSet;
+
+use berth_proto::discovery::v1::CreateHttpNamespaceRequest;
+use berth_proto::ecs::v1 as ecs;
+
+use super::change::{Kind, Plan, Resource, definition_checksum};
+use super::condition::Waiter;
+use super::deployed::{self, CHECKSUM, OWNER, new_tag};
+use super::manifest::{Condition, Manifest, Wanted};
+use super::ports::Ports;
+use super::scaling::Scaled;
+use super::{network, secret, service};
+use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::view::service::primary;
+use crate::wait::WaitArgs;
+use crate::wait::service::{Story, until_stable};
+
+struct Run<'a> {
+    context: &'a Context,
+    session: &'a Session,
+    manifest: &'a Manifest,
+    plan: Plan,
+    waiter: Waiter<'a>,
+}
+
+pub(super) async fn run(
+    context: &Context,
+    session: &Session,
+    manifest: &Manifest,
+    plan: Plan,
+    wait: &WaitArgs,
+) -> Result<(), Failure> {
+    let mut run =
+        Run { context, session, manifest, plan, waiter: Waiter::new(context, session, wait.timeout) };
+    run.prepare().await?;
+    run.release().await?;
+    let mut met = BTreeSet::new();
+    for wanted in run.changed() {
+        for needed in &wanted.depends_on {
+            if !met.insert((&needed.service, needed.condition, needed.is_required)) {
+                continue;
+            }
+            match run.waiter.until(&needed.service, needed.condition).await {
+                Err(failure) if !needed.is_required => {
+                    context.output.note(&format!("Optional dependency: {failure}"))
+                }
+                outcome => outcome?,
+            }
+        }
+        Box::pin(run.put(wanted)).await.map_err(|failure| about(wanted.request.service_name(), failure))?;
+    }
+    let mut servers = Vec::new();
+    for wanted in &manifest.services {
+        let name = wanted.request.service_name();
+        let needs =
+            || manifest.services.iter().flat_map(|one| &one.depends_on).filter(|one| one.service == name);
+        let is_optional = needs().next().is_some() && needs().all(|one| !one.is_required);
+        if wanted.is_one_shot && !is_optional {
+            let must_exit = needs().any(|one| one.condition == Condition::Completed);
+            run.waiter.until(name, if must_exit { Condition::Completed } else { Condition::Settled }).await?;
+        } else if wait.wait && !wanted.is_one_shot {
+            if manifest.project.is_some() {
+                // The long grace period of Compose services would hide a failing health check from the wait below.
+                run.waiter.until(name, Condition::Healthy).await?;
+            }
+            servers.push(name.to_owned());
+        }
+    }
+    if !servers.is_empty() {
+        until_stable(context, session, &servers, run.waiter.remaining(), Story::SinceNow).await?;
+    }
+    Ok(())
+}
+
+// === impl Run ===
+
+impl Run<'_> {
+    fn changed(&self) -> impl Iterator<Item = &Wanted> {
+        self.manifest
+            .services
+            .iter()
+            .filter(|one| self.plan.changes(Resource::Service, one.request.service_name()))
+    }
+
+    /// Creates what services refer to. Task definitions come first, so that an invalid one affects nothing that is running.
+    async fn prepare(&mut self) -> Result<(), Failure> {
+        let (session, manifest) = (self.session, self.manifest);
+        for definition in &manifest.definitions {
+            let family = definition.family();
+            if self.plan.changes(Resource::Definition, family) {
+                let mut request = definition.clone();
+                request.tags.extend([
+                    new_tag(OWNER, &manifest.name),
+                    new_tag(CHECKSUM, &definition_checksum(definition)),
+                ]);
+                let response =
+                    session.client.call(request).await.map_err(|failure| about(family, failure))?;
+                self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
+            }
+        }
+        for (name, value) in manifest.secrets.iter().filter(|one| self.plan.changes(Resource::Secret, &one.0))
+        {
+            secret::put(session, name, value).await.map_err(|failure| about(name, failure))?;
+        }
+        if let Some(name) =
+            manifest.namespace.clone().filter(|name| self.plan.changes(Resource::Namespace, name))
+        {
+            session
+                .client
+                .call(CreateHttpNamespaceRequest { name: Some(name), ..Default::default() })
+                .await?;
+        }
+        for one in manifest.networks.iter().filter(|one| self.plan.changes(Resource::Network, &one.group)) {
+            network::put(session, one).await?;
+        }
+        Ok(())
+    }
+
+    /// Frees the ports and volumes that another service of the file may take over.
+    async fn release(&self) -> Result<(), Failure> {
+        let session = self.session;
+        let gone = || self.plan.steps.iter().filter(|step| step.kind == Kind::Gone).map(|step| &step.name);
+        for name in gone() {
+            let known = deployed::service(session, name).await?;
+            Ports::load(session, name, &[], known.as_ref()).await?.release(session, |_| true).await?;
+            Scaled::load(session, name).await?.reduce_to(session, None).await?;
+            let request = ecs::DeleteServiceRequest {
+                cluster: session.cluster(),
+                service: Some(name.clone()),
+                force: Some(true),
+            };
+            session.client.call(request).await?;
+            self.context.output.note(&format!("Deleted service {name}."));
+        }
+        for wanted in self.changed() {
+            let name = wanted.request.service_name();
+            let others = self.changed().filter(|other| other.request.service_name() != name);
+            let taken: BTreeSet<i32> =
+                others.flat_map(|other| &other.exposed).map(|one| one.at.into()).collect();
+            let known = deployed::service(session, name).await?;
+            Ports::load(session, name, &wanted.exposed, known.as_ref())
+                .await?
+                .release(session, |port| taken.contains(&port))
+                .await?;
+        }
+        if self.changed().next().is_some()
+            && self.manifest.definitions.iter().any(|one| !one.volumes.is_empty())
+        {
+            for name in gone() {
+                self.waiter.until_not_draining(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn put(&self, wanted: &Wanted) -> Result<(), Failure> {
+        let (session, name) = (self.session, wanted.request.service_name());
+        let known = self.waiter.until_not_draining(name).await?;
+        let definition = self.plan.definition(session, wanted).await?;
+        let mut request = ecs::CreateServiceRequest {
+            cluster: session.cluster(),
+            task_definition: definition.task_definition_arn.clone(),
+            tags: service::tags(self.manifest, wanted),
+            ..wanted.request.clone()
+        };
+        let ports = Ports::load(session, name, &wanted.exposed, known.as_ref()).await?;
+        let mut attached = ports.publish(self.context, session, &definition).await?;
+        refresh_pairs(session, &mut attached).await?;
+        let strategy = |it: &Option<ecs::DeploymentConfiguration>| it.as_ref()?.strategy;
+        let strategy = strategy(&request.deployment_configuration)
+            .or_else(|| strategy(&known.as_ref()?.deployment_configuration));
+        if strategy.is_some_and(|it| it != i32::from(ecs::DeploymentStrategy::Rolling)) {
+            complete_pairs(session, &mut attached).await?;
+        }
+        if !attached.is_empty() && known.as_ref().is_none_or(|it| it.health_check_grace_period_seconds() == 0)
+        {
+            request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
+        }
+        request.load_balancers.extend(attached);
+        let result = match &known {
+            Some(known) => self.update(wanted, request, known).await?,
+            None => {
+                request.client_token = Some(crate::cmd::task::client_token());
+                session.client.call(request).await?.service
+            }
+        };
+        let has_aliases = |it: &Option<ecs::ServiceConnectConfiguration>| {
+            it.iter().any(|it| !it.network_aliases.is_empty())
+        };
+        let is_stored = result
+            .as_ref()
+            .and_then(primary)
+            .is_some_and(|it| has_aliases(&it.service_connect_configuration));
+        if has_aliases(&wanted.request.service_connect_configuration) && !is_stored {
+            return Err(Failure::refused("the controllers do not support Compose networks")
+                .hint("upgrade them, then apply again"));
+        }
+        if let Some(it) = wanted.scaling {
+            Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
+                .set(self.context, session)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn update(
+        &self,
+        wanted: &Wanted,
+        request: ecs::CreateServiceRequest,
+        known: &ecs::Service,
+    ) -> Result<Option<ecs::Service>, Failure> {
+        let (session, name) = (self.session, known.service_name());
+        let mut scaled = Scaled::load(session, name).await?;
+        if wanted.scaling.is_some() || service::had(known, "scaling") {
+            scaled.reduce_to(session, wanted.scaling).await?;
+        } else if scaled.is_on() {
+            self.context.output.note(&format!(
+                "{name} keeps its auto scaling. `berth service autoscale {name} --off` removes it."
+            ));
+        }
+        let mut update = service::update(&request, known)?;
+        if scaled.is_on() {
+            update.desired_count = None;
+        }
+        if self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
+            update.force_new_deployment = Some(true);
+        }
+        let updated = session.client.call(update).await?.service;
+        session
+            .client
+            .call(ecs::TagResourceRequest { resource_arn: known.service_arn.clone(), tags: request.tags })
+            .await?;
+        Ok(updated)
+    }
+}
+
+fn about(name: &str, failure: Failure) -> Failure {
+    Failure { message: format!("{name}: {}", failure.message), ..failure }
+}

@@ -1,0 +1,54 @@
+//! The security group of a Compose network: its tasks reach each other, and the outside unless it is internal. Rules added by hand stay.
+
+use berth_proto::admin::v1 as admin;
+use berth_proto::agent::v1::SecurityGroupRule as Rule;
+
+use super::change::Kind;
+use super::deployed;
+use super::manifest::Network;
+use crate::context::Session;
+use crate::failure::Failure;
+
+pub(super) async fn compare(session: &Session, network: &Network) -> Result<Kind, Failure> {
+    let Some(group) = find(session, network).await? else { return Ok(Kind::New) };
+    Ok(if correction(network, &group).is_some() { Kind::Changed } else { Kind::Same })
+}
+
+pub(super) async fn put(session: &Session, network: &Network) -> Result<(), Failure> {
+    let group = match find(session, network).await? {
+        Some(group) => group,
+        None => {
+            let (name, description) = (network.group.clone(), "Compose network".to_owned());
+            let request = admin::CreateSecurityGroupRequest { name, description, ..Default::default() };
+            session.client.call(request).await?.security_group.unwrap_or_default()
+        }
+    };
+    if let Some(request) = correction(network, &group) {
+        session.client.call(request).await?;
+    }
+    Ok(())
+}
+
+async fn find(session: &Session, network: &Network) -> Result<Option<admin::SecurityGroup>, Failure> {
+    let request = admin::DescribeSecurityGroupsRequest { groups: vec![network.group.clone()] };
+    Ok(deployed::find(session, request).await?.and_then(|mut found| found.security_groups.pop()))
+}
+
+fn correction(network: &Network, group: &admin::SecurityGroup) -> Option<admin::ChangeSecurityGroupRequest> {
+    let any = Rule { protocol: "-1".to_owned(), ..Rule::default() };
+    let members = Rule { group_id: group.group_id.clone(), ..any.clone() };
+    let anywhere = Rule { cidr: "0.0.0.0/0".to_owned(), ..any };
+    let has = |rules: &[Rule], rule: &Rule| {
+        rules.iter().any(|one| Rule { description: String::new(), ..one.clone() } == *rule)
+    };
+    let mut request = admin::ChangeSecurityGroupRequest::default();
+    request.authorize_ingress.extend((!has(&group.ingress, &members)).then(|| members.clone()));
+    request.authorize_egress.extend((!has(&group.egress, &members)).then_some(members));
+    match (network.is_external, network.is_internal, has(&group.egress, &anywhere)) {
+        (false, true, true) => request.revoke_egress.push(anywhere),
+        (false, false, false) => request.authorize_egress.push(anywhere),
+        _ => {}
+    }
+    (request != admin::ChangeSecurityGroupRequest::default())
+        .then(|| admin::ChangeSecurityGroupRequest { group: group.group_id.clone(), ..request })
+}

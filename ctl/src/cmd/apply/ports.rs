@@ -1,0 +1,325 @@
+//! The load balancers that publish the ports of one service.
+//!
+//! A port whose target group is still attached is left alone, so the weights of a canary and rules added by hand survive an apply.
+
+use std::collections::BTreeMap;
+
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::elb::v2 as elb;
+
+use super::manifest::{Exposed, checksum};
+use crate::cmd::load_balancer;
+use crate::cmd::service::own_name;
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::names::short;
+use crate::view::load_balancer::address;
+
+mod group;
+
+use group::Group;
+
+/// The tag that names the cluster and service of a load balancer.
+const SERVICE: &str = "berth:service";
+/// TCP and UDP ports after this many share load balancers, of which a region has few.
+const SEPARATE: usize = 5;
+/// Source: ELB quotas, "Listeners per Network Load Balancer".
+const LISTENERS: usize = 50;
+/// Source: ELB API, `DescribeTags`.
+const TAGS_AT_ONCE: usize = 20;
+
+/// The wanted ports of a service and its existing load balancers.
+pub(super) struct Ports<'a> {
+    service: &'a str,
+    /// Each port with the name of its load balancer.
+    wanted: Vec<(String, &'a Exposed)>,
+    attached: &'a [ecs::LoadBalancer],
+    balancers: Vec<Balancer>,
+}
+
+struct Balancer {
+    message: elb::LoadBalancer,
+    listeners: Vec<elb::Listener>,
+    groups: Vec<elb::TargetGroup>,
+}
+
+// === impl Ports ===
+
+impl<'a> Ports<'a> {
+    pub(super) async fn load(
+        session: &Session,
+        service: &'a str,
+        exposed: &'a [Exposed],
+        known: Option<&'a ecs::Service>,
+    ) -> Result<Self, Failure> {
+        let attached = known.map(|known| known.load_balancers.as_slice()).unwrap_or_default();
+        let mut ports = Self { service, wanted: assign(service, exposed), attached, balancers: Vec::new() };
+        let own = ports.owner(session);
+        for (message, owner) in with_owners(session).await? {
+            let name = message.load_balancer_name();
+            let is_wanted = ports.wanted.iter().any(|(wanted, _)| wanted == name);
+            if let Some(other) = owner.as_ref().filter(|owner| **owner != own) {
+                if is_wanted {
+                    return Err(Failure::refused(format!("load balancer {name} belongs to service {other}"))
+                        .hint("choose another project name or port"));
+                }
+                continue;
+            }
+            // Earlier releases set no tag, and named the load balancer and its target group after the port.
+            let is_attached =
+                attached.iter().any(|one| one.target_group_arn().contains(&format!(":targetgroup/{name}/")));
+            if owner.is_none() && !is_wanted && !is_attached {
+                continue;
+            }
+            let arn = || message.load_balancer_arn.clone();
+            let request = elb::DescribeListenersRequest { load_balancer_arn: arn(), ..Default::default() };
+            let listeners = session.client.call(request).await?.listeners;
+            if owner.is_some()
+                || is_wanted
+                || listeners.iter().any(|one| port_name(service, one.port()) == name)
+            {
+                let request =
+                    elb::DescribeTargetGroupsRequest { load_balancer_arn: arn(), ..Default::default() };
+                let groups = session.client.call(request).await?.target_groups;
+                ports.balancers.push(Balancer { message, listeners, groups });
+            }
+        }
+        Ok(ports)
+    }
+
+    /// The service's `loadBalancers` for its ports, if no load balancer has to change.
+    pub(super) fn attachments(&self, definition: &ecs::TaskDefinition) -> Option<Vec<ecs::LoadBalancer>> {
+        if !self.balancers.iter().all(|balancer| self.keeps(balancer)) {
+            return None;
+        }
+        let attachment = |(name, port): &(String, &Exposed)| {
+            let wanted = Group::new(self.service, port, definition).ok()?;
+            let found = self.served(name, &wanted).filter(|found| wanted.has_health_path(found))?;
+            Some(wanted.attachment(found, self.attached))
+        };
+        self.wanted.iter().map(attachment).collect()
+    }
+
+    /// Deletes the load balancers that are no longer wanted and hold one of these ports.
+    pub(super) async fn release(
+        &self,
+        session: &Session,
+        ports: impl Fn(i32) -> bool,
+    ) -> Result<(), Failure> {
+        for balancer in self.balancers.iter().filter(|balancer| !self.keeps(balancer)) {
+            if balancer.listeners.is_empty() || balancer.listeners.iter().any(|one| ports(one.port())) {
+                load_balancer::delete(&session.client, &balancer.message).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the load balancers match, and returns the service's `loadBalancers` for them.
+    pub(super) async fn publish(
+        &self,
+        context: &Context,
+        session: &Session,
+        definition: &ecs::TaskDefinition,
+    ) -> Result<Vec<ecs::LoadBalancer>, Failure> {
+        let groups = self.wanted.iter().map(|(_, port)| Group::new(self.service, port, definition));
+        let groups = groups.collect::<Result<Vec<_>, _>>()?;
+        // Other old ports stay open until the new ones are, in case one of those is taken.
+        let is_reused = |at: i32| self.wanted.iter().any(|(_, port)| i32::from(port.at) == at);
+        self.release(session, is_reused).await?;
+        let mut attachments = Vec::new();
+        for ((name, _), wanted) in self.wanted.iter().zip(&groups) {
+            let (group, before) = match self.served(name, wanted) {
+                Some(group) => (group.clone(), self.attached),
+                None => {
+                    let group = wanted.create(session).await?;
+                    let url = self.listen(session, name, wanted, &group).await?;
+                    context.output.note(&format!("{} is published at {url}", self.service));
+                    (group, &[][..])
+                }
+            };
+            wanted.set_health_path(session, &group).await?;
+            attachments.push(wanted.attachment(&group, before));
+        }
+        for balancer in self.balancers.iter().filter(|one| !self.keeps(one) && !one.listeners.is_empty()) {
+            if !balancer.listeners.iter().any(|one| is_reused(one.port())) {
+                load_balancer::delete(&session.client, &balancer.message).await?;
+            }
+        }
+        Ok(attachments)
+    }
+
+    fn owner(&self, session: &Session) -> String {
+        format!("{}/{}", short(&session.cluster), self.service)
+    }
+
+    fn keeps(&self, Balancer { message, .. }: &Balancer) -> bool {
+        self.wanted.iter().any(|(name, port)| {
+            name == message.load_balancer_name()
+                && port.is_plain == (message.r#type() == "network")
+                && port.host_addresses == message.host_addresses
+        })
+    }
+
+    fn balancer(&self, name: &str) -> Option<&Balancer> {
+        self.balancers.iter().find(|one| one.message.load_balancer_name() == name && self.keeps(one))
+    }
+
+    /// The target group through which a port is already served.
+    fn served(&self, name: &str, wanted: &Group<'_>) -> Option<&elb::TargetGroup> {
+        let balancer = self.balancer(name)?;
+        balancer.listeners.iter().find(|one| one.port() == i32::from(wanted.port.at))?;
+        let is_attached = |group: &&elb::TargetGroup| {
+            self.attached.iter().any(|one| one.target_group_arn == group.target_group_arn)
+        };
+        balancer.groups.iter().filter(|group| wanted.is_named(group) && wanted.suits(group)).find(is_attached)
+    }
+
+    /// Forwards a port to a target group. Returns where clients connect.
+    async fn listen(
+        &self,
+        session: &Session,
+        name: &str,
+        wanted: &Group<'_>,
+        group: &elb::TargetGroup,
+    ) -> Result<String, Failure> {
+        let (client, port, known) = (&session.client, wanted.port, self.balancer(name));
+        let tags = vec![elb::Tag { key: Some(SERVICE.to_owned()), value: Some(self.owner(session)) }];
+        let balancer = if let Some(known) = known {
+            client
+                .call(elb::AddTagsRequest {
+                    resource_arns: vec![known.message.load_balancer_arn().to_owned()],
+                    tags,
+                })
+                .await?;
+            known.message.clone()
+        } else {
+            let request = elb::CreateLoadBalancerRequest {
+                name: Some(name.to_owned()),
+                r#type: port.is_plain.then(|| "network".to_owned()),
+                host_addresses: port.host_addresses.clone(),
+                tags,
+                ..Default::default()
+            };
+            client.call(request).await?.load_balancers.pop().unwrap_or_default()
+        };
+        if balancer.host_addresses != port.host_addresses {
+            return Err(Failure::refused("the controllers do not support host addresses in ports")
+                .hint("upgrade them, then apply again"));
+        }
+        let listener = known.and_then(|it| it.listeners.iter().find(|one| one.port() == i32::from(port.at)));
+        let (protocol, default_actions) = (group.protocol.clone(), vec![group::forward(group)]);
+        if let Some(listener) = listener {
+            let listener_arn = listener.listener_arn.clone();
+            let protocol = protocol.filter(|_| listener.certificates.is_empty());
+            client
+                .call(elb::ModifyListenerRequest {
+                    listener_arn,
+                    protocol,
+                    default_actions,
+                    ..Default::default()
+                })
+                .await?;
+        } else {
+            let load_balancer_arn = balancer.load_balancer_arn.clone();
+            let request = elb::CreateListenerRequest {
+                load_balancer_arn,
+                protocol,
+                port: Some(port.at.into()),
+                default_actions,
+                ..Default::default()
+            };
+            if let Err(failure) = client.call(request).await {
+                if known.is_none() {
+                    let _ = load_balancer::delete(client, &balancer).await;
+                }
+                return Err(failure);
+            }
+        }
+        if let Some(known) = known {
+            let old: Vec<_> = known
+                .groups
+                .iter()
+                .filter(|one| wanted.is_named(one) && one.target_group_arn != group.target_group_arn)
+                .collect();
+            group::replace(session, &known.listeners, &old, group).await?;
+        }
+        // The load balancer may have received an address with its first listener.
+        let request =
+            elb::DescribeLoadBalancersRequest { names: vec![name.to_owned()], ..Default::default() };
+        let balancer = client.call(request).await?.load_balancers.pop().unwrap_or_default();
+        let place = format!("{}:{}", address(&balancer), port.at);
+        Ok(if port.is_plain { place } else { format!("http://{place}/") })
+    }
+}
+
+async fn with_owners(session: &Session) -> Result<Vec<(elb::LoadBalancer, Option<String>)>, Failure> {
+    let all = session.client.call(elb::DescribeLoadBalancersRequest::default()).await?.load_balancers;
+    let mut owners = BTreeMap::new();
+    for some in all.chunks(TAGS_AT_ONCE) {
+        let resource_arns = some.iter().map(|one| one.load_balancer_arn().to_owned()).collect();
+        for found in session.client.call(elb::DescribeTagsRequest { resource_arns }).await?.tag_descriptions {
+            let owner = found.tags.into_iter().find(|tag| tag.key() == SERVICE).and_then(|tag| tag.value);
+            owners.insert(found.resource_arn, owner);
+        }
+    }
+    Ok(all
+        .into_iter()
+        .map(|one| {
+            let owner = owners.remove(&one.load_balancer_arn).flatten();
+            (one, owner)
+        })
+        .collect())
+}
+
+/// The name of the target group of a port, and of its load balancer if it has its own.
+fn port_name(service: &str, at: i32) -> String {
+    elb_name(&format!("{service}-{at}"))
+}
+
+/// ELB reserves names that begin with `internal-`.
+fn elb_name(text: &str) -> String {
+    let name = own_name(text);
+    if name.starts_with("internal-") { own_name(&format!("lb_{text}")) } else { name }
+}
+
+/// Gives each port its load balancer. A shared one is named after its ports, so it never has a listener too many.
+fn assign<'a>(service: &str, exposed: &'a [Exposed]) -> Vec<(String, &'a Exposed)> {
+    let (mut assigned, mut shared) = (Vec::new(), BTreeMap::<_, Vec<&Exposed>>::new());
+    for (index, port) in exposed.iter().enumerate() {
+        if index < SEPARATE || !port.is_plain {
+            assigned.push((port_name(service, port.at.into()), port));
+        } else {
+            shared.entry(&port.host_addresses).or_default().push(port);
+        }
+    }
+    for ports in shared.values().flat_map(|ports| ports.chunks(LISTENERS)) {
+        let numbers: Vec<String> = ports.iter().map(|port| port.at.to_string()).collect();
+        let name = elb_name(&format!("{service}-{}", &checksum(&numbers.join(" "))[..8]));
+        assigned.extend(ports.iter().map(|port| (name.clone(), *port)));
+    }
+    assigned
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn no_two_services_have_a_load_balancer_of_one_name() {
+        assert_eq!(port_name("shop-web", 8000), "shop-web-8000");
+        let long = "a".repeat(40);
+        let others = ["my_app", "my-app", "my.app", &long, &format!("{long}b"), "-x", "internal-x"];
+        let names: BTreeSet<String> = others.iter().map(|service| port_name(service, 80)).collect();
+        assert_eq!(names.len(), others.len(), "{names:?}");
+        for name in names {
+            let is_known = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
+            assert!(name.len() <= 32 && name.chars().all(is_known), "{name}");
+            assert!(
+                !name.starts_with('-') && !name.ends_with('-') && !name.starts_with("internal-"),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The auto scaling that a service has, compared with the `scaling` of its manifest.
+
+use berth_proto::autoscaling::v1 as pb;
+
+use super::manifest::Scaling;
+use crate::context::Session;
+use crate::failure::Failure;
+
+/// A service's scalable target and policies.
+pub(super) struct Scaled {
+    target: Option<pb::ScalableTarget>,
+    policies: Vec<pb::ScalingPolicy>,
+}
+
+// === impl Scaled ===
+
+impl Scaled {
+    pub(super) async fn load(session: &Session, service: &str) -> Result<Self, Failure> {
+        let id = format!("service/{}/{service}", crate::names::short(&session.cluster));
+        let namespace = || Some("ecs".to_owned());
+        let targets = pb::DescribeScalableTargetsRequest {
+            service_namespace: namespace(),
+            resource_ids: vec![id.clone()],
+            ..Default::default()
+        };
+        let policies = pb::DescribeScalingPoliciesRequest {
+            service_namespace: namespace(),
+            resource_id: Some(id),
+            ..Default::default()
+        };
+        Ok(Self {
+            target: session.client.call(targets).await?.scalable_targets.pop(),
+            policies: session.client.call(policies).await?.scaling_policies,
+        })
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.target.is_some()
+    }
+
+    /// A file without `scaling` matches any: it may have been set up by hand.
+    pub(super) fn matches(&self, wanted: Option<Scaling>) -> bool {
+        let Some(wanted) = wanted else { return true };
+        let bounds = self.target.as_ref().map(|target| (target.min_capacity(), target.max_capacity()));
+        bounds == Some((wanted.min, wanted.max))
+            && policies(wanted).iter().all(|(name, value)| self.value(name) == *value)
+    }
+
+    /// Removes the policies that the file does not have, or the whole target if it has no `scaling`.
+    pub(super) async fn reduce_to(
+        &mut self,
+        session: &Session,
+        wanted: Option<Scaling>,
+    ) -> Result<(), Failure> {
+        let Some(pb::ScalableTarget { service_namespace, resource_id, scalable_dimension, .. }) =
+            self.target.clone()
+        else {
+            return Ok(());
+        };
+        let Some(wanted) = wanted else {
+            session
+                .client
+                .call(pb::DeregisterScalableTargetRequest {
+                    service_namespace,
+                    resource_id,
+                    scalable_dimension,
+                })
+                .await?;
+            self.target = None;
+            return Ok(());
+        };
+        let mut request = pb::DeleteScalingPolicyRequest {
+            policy_name: None,
+            service_namespace,
+            resource_id,
+            scalable_dimension,
+        };
+        for (name, value) in policies(wanted) {
+            if value.is_none() && self.value(name).is_some() {
+                request.policy_name = Some(name.to_owned());
+                session.client.call(request.clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn value(&self, name: &str) -> Option<f64> {
+        let policy = self.policies.iter().find(|policy| policy.policy_name() == name)?;
+        policy.target_tracking_scaling_policy_configuration.as_ref()?.target_value
+    }
+}
+
+fn policies(scaling: Scaling) -> [(&'static str, Option<f64>); 3] {
+    [("cpu", scaling.cpu), ("memory", scaling.memory), ("requests", scaling.requests)]
+}

@@ -1,0 +1,26 @@
+//! Stores the secrets of a file in Secrets Manager.
+
+use berth_proto::secretsmanager::v1::{CreateSecretRequest, GetSecretValueRequest, PutSecretValueRequest};
+
+use super::change::Kind;
+use super::deployed;
+use crate::context::Session;
+use crate::failure::Failure;
+
+pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
+    let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
+    let Some(stored) = deployed::find(session, request).await? else { return Ok(Kind::New) };
+    Ok(if stored.secret_string() == value { Kind::Same } else { Kind::Changed })
+}
+
+pub(super) async fn put(session: &Session, name: &str, value: &str) -> Result<(), Failure> {
+    let kind = compare(session, name, value).await?;
+    let (name, secret_string) = (Some(name.to_owned()), Some(value.to_owned()));
+    if kind == Kind::New {
+        session.client.call(CreateSecretRequest { name, secret_string, ..Default::default() }).await?;
+    } else if kind == Kind::Changed {
+        let request = PutSecretValueRequest { secret_id: name, secret_string, ..Default::default() };
+        session.client.call(request).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! Whether a running service matches its file, and the update that makes it match. Pure.
+//!
+//! An optional setting that the file never had is left alone. One that was removed from the file returns to its default.
+
+use berth_proto::ecs::v1 as ecs;
+use serde_json::{Value, json};
+
+use super::deployed::{CHECKSUM, OWNER, PROJECT, SETTINGS, new_tag, tag};
+use super::manifest::{Manifest, Wanted, checksum};
+use crate::failure::Failure;
+use crate::json::{from_value, to_value};
+use crate::view::service::primary;
+
+/// Lists for which absent means empty.
+const LISTS: [&str; 4] = ["loadBalancers", "serviceRegistries", "placementConstraints", "placementStrategy"];
+/// What `UpdateService` does not accept.
+const CREATE_ONLY: [&str; 6] =
+    ["tags", "clientToken", "launchType", "schedulingStrategy", "role", "deploymentController"];
+/// What `DescribeServices` returns in another form.
+const NOT_COMPARED: [&str; 4] = ["volumeConfigurations", "taskDefinition", "desiredCount", "platformVersion"];
+
+/// Optional settings: the name in the tag, the place in a request, and the default.
+fn defaults(is_daemon: bool) -> [(&'static str, &'static str, Value); 14] {
+    let (minimum, maximum) = if is_daemon { (0, 100) } else { (100, 200) };
+    [
+        ("minimum", "/deploymentConfiguration/minimumHealthyPercent", json!(minimum)),
+        ("maximum", "/deploymentConfiguration/maximumPercent", json!(maximum)),
+        (
+            "breaker",
+            "/deploymentConfiguration/deploymentCircuitBreaker",
+            json!({"enable": false, "rollback": false}),
+        ),
+        ("alarms", "/deploymentConfiguration/alarms", json!({"enable": false, "rollback": false})),
+        ("strategy", "/deploymentConfiguration/strategy", json!("ROLLING")),
+        ("at-most-one", "/deploymentConfiguration/atMostOne", json!(false)),
+        ("grace", "/healthCheckGracePeriodSeconds", json!(0)),
+        ("exec", "/enableExecuteCommand", json!(false)),
+        ("managed-tags", "/enableECSManagedTags", json!(false)),
+        ("propagate", "/propagateTags", json!("NONE")),
+        ("connect", "/serviceConnectConfiguration", json!({"enabled": false})),
+        ("network", "/networkConfiguration", json!({})),
+        ("restart", "/restartPolicy", json!({})),
+        ("gateways", "/gatewayConnectors", json!([])),
+    ]
+}
+
+/// The tags that record what was applied.
+pub(super) fn tags(manifest: &Manifest, wanted: &Wanted) -> Vec<ecs::Tag> {
+    let given = given(&wanted.request);
+    let set = defaults(false).into_iter().filter(|(_, path, _)| given.pointer(path).is_some());
+    let settings: Vec<&str> = set.map(|(name, ..)| name).chain(wanted.scaling.map(|_| "scaling")).collect();
+    let mut tags = wanted.request.tags.clone();
+    tags.extend([
+        new_tag(OWNER, &manifest.name),
+        new_tag(CHECKSUM, &sum(wanted)),
+        new_tag(SETTINGS, &settings.join(" ")),
+    ]);
+    tags.extend(manifest.project.as_deref().map(|name| new_tag(PROJECT, name)));
+    tags
+}
+
+/// Whether the file had this setting when it was last applied.
+pub(super) fn had(known: &ecs::Service, setting: &str) -> bool {
+    tag(&known.tags, SETTINGS).is_some_and(|all| all.split(' ').any(|one| one == setting))
+}
+
+pub(super) fn check_updatable(
+    manifest: &Manifest,
+    wanted: &Wanted,
+    known: &ecs::Service,
+) -> Result<(), Failure> {
+    let (name, owner) = (known.service_name(), tag(&known.tags, OWNER));
+    let project =
+        tag(&known.tags, PROJECT).filter(|it| manifest.project.as_deref().is_some_and(|own| own != *it));
+    if owner != Some(&manifest.name) || project.is_some() {
+        let hint = project.or(owner).map_or_else(
+            || "delete it, or rename the service in the file".to_owned(),
+            |owner| format!("it belongs to {owner}: use `--name {owner}` if that is this project"),
+        );
+        return Err(Failure::refused(format!(
+            "service {name} already exists and does not belong to this project"
+        ))
+        .hint(hint));
+    }
+    if is_daemon(known) != (wanted.request.scheduling_strategy() == ecs::SchedulingStrategy::Daemon) {
+        return Err(Failure::refused(format!("the scheduling strategy of service {name} cannot be changed"))
+            .hint(format!("run `berth service delete {name} --force`, then apply again")));
+    }
+    Ok(())
+}
+
+/// Whether a service that runs the right task definition needs no update. `attached` are the target groups of its published ports.
+pub(super) fn matches(
+    wanted: &Wanted,
+    attached: Vec<ecs::LoadBalancer>,
+    known: &ecs::Service,
+    is_scaled: bool,
+) -> bool {
+    let mut request = wanted.request.clone();
+    request.load_balancers.extend(attached);
+    if let Some(connect) = &mut request.service_connect_configuration {
+        connect.namespace = None;
+    }
+    let service_connect_configuration =
+        primary(known).and_then(|one| one.service_connect_configuration.clone());
+    let running = to_value(&ecs::Service { service_connect_configuration, ..known.clone() });
+    let is_met = |(key, value): (&String, &Value)| {
+        NOT_COMPARED.contains(&key.as_str()) || running.get(key).is_none_or(|has| contains(has, value))
+    };
+    let has_count =
+        request.desired_count.is_none_or(|count| count == known.desired_count() + completed(wanted, known));
+    tag(&known.tags, CHECKSUM) == Some(&sum(wanted))
+        && request.tags.iter().all(|one| tag(&known.tags, one.key()) == Some(one.value()))
+        && request.restart_policy.filter(|policy| policy.only_on_failure()) == known.restart_policy
+        && (has_count || is_scaled || is_daemon(known))
+        && !has_failed(known)
+        && given(&request).as_object().into_iter().flatten().all(is_met)
+}
+
+/// Whether a service needs a new deployment to run its tasks, even if nothing else changes.
+pub(super) fn needs_new_deployment(known: &ecs::Service) -> bool {
+    has_failed(known) || primary(known).is_some_and(|one| one.completed_count() > 0)
+}
+
+/// The update that gives a running service the settings of a request.
+pub(super) fn update(
+    request: &ecs::CreateServiceRequest,
+    known: &ecs::Service,
+) -> Result<ecs::UpdateServiceRequest, Failure> {
+    let mut document = given(request);
+    document["service"] = json!(known.service_name());
+    for (name, path, default) in defaults(is_daemon(known)) {
+        if had(known, name) && document.pointer(path).is_none() {
+            *path.split('/').skip(1).fold(&mut document, |parent, key| &mut parent[key]) = default;
+        }
+    }
+    // Traffic shifting needs a port.
+    let has_names = request.service_connect_configuration.as_ref().is_some_and(|it| !it.services.is_empty());
+    if request.load_balancers.is_empty()
+        && !known.load_balancers.is_empty()
+        && !has_names
+        && document["deploymentConfiguration"]["strategy"].is_null()
+    {
+        document["deploymentConfiguration"]["strategy"] = json!("ROLLING");
+    }
+    from_value(&document).map_err(|mistakes| Failure::usage(mistakes.to_string()))
+}
+
+fn sum(wanted: &Wanted) -> String {
+    checksum(&format!("{} {}", given(&wanted.request), wanted.scaling.is_some()))
+}
+
+/// The updatable settings of a request.
+fn given(request: &ecs::CreateServiceRequest) -> Value {
+    let mut document = to_value(request);
+    if let Some(members) = document.as_object_mut() {
+        members.retain(|key, value| {
+            let is_given =
+                value.as_array().is_none_or(|list| !list.is_empty()) || LISTS.contains(&key.as_str());
+            is_given && key != "serviceName" && !CREATE_ONLY.contains(&key.as_str())
+        });
+    }
+    document
+}
+
+/// Equality, except for the defaults that the controller fills in.
+fn contains(running: &Value, wanted: &Value) -> bool {
+    match (running, wanted) {
+        (_, Value::Object(wanted)) => wanted.iter().all(|(key, value)| contains(&running[key], value)),
+        (Value::Array(running), Value::Array(wanted)) => {
+            running.len() == wanted.len() && running.iter().zip(wanted).all(|(has, one)| contains(has, one))
+        }
+        _ => running == wanted,
+    }
+}
+
+fn completed(wanted: &Wanted, known: &ecs::Service) -> i32 {
+    primary(known).filter(|_| wanted.is_one_shot).map_or(0, ecs::Deployment::completed_count)
+}
+
+fn has_failed(known: &ecs::Service) -> bool {
+    primary(known).is_some_and(|one| {
+        one.rollout_state() == ecs::DeploymentRolloutState::Failed || one.abandoned_count() > 0
+    })
+}
+
+fn is_daemon(known: &ecs::Service) -> bool {
+    known.scheduling_strategy() == ecs::SchedulingStrategy::Daemon
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn applied() -> (Wanted, ecs::Service) {
+        let settings = json!({"desiredCount": 2, "deploymentConfiguration": {"maximumPercent": 150}});
+        let wanted = Wanted { request: from_value(&settings).unwrap(), ..Wanted::default() };
+        let known =
+            ecs::Service { tags: tags(&Manifest::default(), &wanted), ..from_value(&settings).unwrap() };
+        (wanted, known)
+    }
+
+    #[test]
+    fn changes_by_hand_are_drift_where_the_file_has_a_value() {
+        let matches_after = |change: fn(&mut ecs::Service), is_scaled| {
+            let (wanted, mut known) = applied();
+            change(&mut known);
+            matches(&wanted, Vec::new(), &known, is_scaled)
+        };
+        assert!(matches_after(|it| it.enable_execute_command = Some(true), false));
+        assert!(matches_after(|it| it.desired_count = Some(7), true));
+        assert!(!matches_after(|it| it.desired_count = Some(0), false));
+        assert!(!matches_after(|it| it.deployment_configuration = Some(Default::default()), false));
+        assert!(!matches_after(|it| it.placement_constraints.push(Default::default()), false));
+    }
+
+    #[test]
+    fn a_removed_setting_returns_to_its_default() {
+        let update = update(&ecs::CreateServiceRequest::default(), &applied().1).unwrap();
+        assert_eq!(update.deployment_configuration.unwrap().maximum_percent, Some(200));
+        assert_eq!(update.enable_execute_command, None);
+    }
+}
