@@ -231,6 +231,8 @@ mod tests {
         let lines = [
             "berth dev --controllers 3 --agents 3 --zones a,b,c --detach",
             "berth dev down",
+            "berth up web --min 2 --max 4",
+            "berth up web --least 2 --most 4",
             "berth init --dir /tmp/x --endpoint a:1,b:2",
             "berth cluster ls",
             "berth cluster get prod -o json",

@@ -60,7 +60,7 @@ fn decode(bytes: Vec<u8>) -> Result<String, &'static str> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> =
             rest.chunks(2).map(|pair| unit([pair[0], *pair.get(1).unwrap_or(&0)])).collect();
-        String::from_utf16(&units).map_err(|_| "it begins as UTF-16 does, and is none")
+        String::from_utf16(&units).map_err(|_| "the file is not valid UTF-16")
     };
     match bytes.as_slice() {
         [0xFF, 0xFE, rest @ ..] => wide(rest, u16::from_le_bytes),

@@ -91,9 +91,7 @@ impl SecurityTokens for Handlers {
         };
         let parent = (!principal.is_vouched_for()).then_some(&*principal.access_key_id);
         if parent.is_none() && kept.is_none() {
-            return Err(
-                denied("Who comes by a web identity can assume roles that are kept here only.").into()
-            );
+            return Err(denied("A web identity session can only assume an existing role.").into());
         }
         let (credentials, assumed_role_user) = shared.assume(parent, &asked, most, view.scope())?;
         let source_identity = request.source_identity;

@@ -22,32 +22,32 @@ const UPDATED_AT_ONCE: usize = 10;
 /// Container instances: the hosts
 #[derive(Debug, Subcommand)]
 pub(crate) enum Instance {
-    /// Show the container instances
+    /// List container instances
     #[command(visible_alias = "ls")]
     List(List),
-    /// Show everything about container instances
+    /// Show instance details
     #[command(visible_alias = "get")]
     Describe {
-        /// Ids, their beginnings, or ARNs
+        /// Instance IDs, ID prefixes or ARNs
         #[arg(required = true)]
         instances: Vec<String>,
     },
-    /// Let services move their tasks away, and place nothing new
+    /// Move service tasks off instances and stop placing tasks there
     Drain(drain::Drain),
-    /// Show how far drains are, and what they wait for
+    /// Show the progress of drains and what blocks them
     Drains,
-    /// Take an instance back from tasks of FARGATE_SPOT
+    /// Interrupt the FARGATE_SPOT tasks on instances
     Interrupt(interrupt::Interrupt),
-    /// Place tasks again
+    /// Resume task placement on drained instances
     Activate {
-        /// Ids, their beginnings, or ARNs
+        /// Instance IDs, ID prefixes or ARNs
         #[arg(required = true)]
         instances: Vec<String>,
     },
-    /// Forget an instance for good
+    /// Deregister instances permanently
     #[command(visible_alias = "rm")]
     Deregister(Deregister),
-    /// The attributes that placement looks at
+    /// Manage placement attributes
     #[command(subcommand, visible_alias = "attributes")]
     Attribute(super::attribute::Attribute),
 }
@@ -66,10 +66,10 @@ pub(crate) struct List {
 /// Forget an instance for good
 #[derive(Debug, Args)]
 pub(crate) struct Deregister {
-    /// Ids, their beginnings, or ARNs
+    /// Instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
-    /// Even though tasks run there: services replace theirs, others are lost
+    /// Deregister even with running tasks; only service tasks are replaced
     #[arg(long)]
     force: bool,
 }

@@ -33,20 +33,20 @@ pub(super) use pair::{complete as complete_pairs, refresh as refresh_pairs};
 /// Services: tasks that are kept running
 #[derive(Debug, Subcommand)]
 pub(crate) enum Service {
-    /// Make a service
+    /// Create a service
     Create(create::Create),
-    /// Change a service; a new task definition starts a deployment
+    /// Update a service; a new task definition starts a deployment
     Update(update::Update),
-    /// Change how many tasks a service runs
+    /// Set a service's desired count
     Scale(Scale),
-    /// Have the number of tasks follow the load
+    /// Configure target tracking autoscaling
     Autoscale(autoscale::Autoscale),
-    /// Show why a service has as many tasks as it has
+    /// Show scaling policies and recent scaling activity
     Scaling(autoscale::Scaling),
-    /// Show services
+    /// List services
     #[command(visible_alias = "ls")]
     List,
-    /// Show everything about services
+    /// Show service details
     #[command(visible_alias = "get")]
     Describe {
         /// The services
@@ -56,24 +56,24 @@ pub(crate) enum Service {
     /// Delete services
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),
-    /// Wait until services are stable: one deployment, all tasks running
+    /// Wait until services are stable: one deployment, with all tasks running and healthy
     Wait(Wait),
-    /// Show what happened to a service
+    /// Show service events
     Events(events::Events),
     /// Show the deployments of a service
     Deployments(deployments::Deployments),
     /// Show the revisions of a service
     Revisions(revisions::Revisions),
-    /// Show what differs between two revisions of a service
+    /// Compare two revisions of a service
     Diff(revisions::Diff),
-    /// Go back to an earlier revision of a service
+    /// Roll back to an earlier revision
     Rollback(deployments::Rollback),
-    /// Let a deployment go on that waits at a pause
+    /// Approve a paused deployment
     #[command(visible_alias = "promote")]
     Continue(deployments::Continue),
-    /// Why the next task of a service would go where, or find no place
+    /// Explain where the next task would be placed, or why it cannot be
     Explain(super::explain::Service),
-    /// Move running tasks to where they would be placed now
+    /// Redistribute running tasks according to the placement strategy
     Rebalance(rebalance::Rebalance),
 }
 
@@ -83,7 +83,7 @@ pub(crate) enum Service {
 pub(crate) struct Scale {
     /// The service
     name: String,
-    /// How many tasks
+    /// Desired number of tasks
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     desired_count: i32,
     #[command(flatten)]
@@ -93,7 +93,7 @@ pub(crate) struct Scale {
 /// Wait until services are stable
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Exits with 4 when the time is over, and with 5 when a deployment fails, also when it is rolled back.
+Exits with 4 on timeout, and with 5 if a deployment fails or is rolled back.
 
 Example:
   berth service update web --task-definition web:8 && berth service wait web --timeout 5m")]
@@ -101,7 +101,7 @@ pub(crate) struct Wait {
     /// The services
     #[arg(required = true)]
     names: Vec<String>,
-    /// How long at most
+    /// Maximum time to wait
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     timeout: Duration,
 }

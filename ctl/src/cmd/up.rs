@@ -24,51 +24,51 @@ const ACTIVE: &str = "ACTIVE";
 /// Bring up a web service: an image, a port, and it has an address
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Its requests come through a load balancer, it scales with its load, and a version that does not start is taken back. Run
-again, it changes what is named, and no request fails meanwhile.
+Creates a load-balanced, autoscaled service that rolls back a version that fails to start. Run it again to
+update the given settings without downtime.
 
 Examples:
   berth up web --image shop/web:1 --port 5000
   berth up web --image shop/web:2
-  berth up web --env DEBUG=1 --least 2 --most 10
+  berth up web --env DEBUG=1 --min 2 --max 10
   berth service delete web --force")]
 pub(crate) struct Up {
-    /// Its name: letters, digits, - and _
+    /// Service name: letters, digits, - and _
     name: String,
-    /// The image [default: the one it has]
+    /// Container image [default: the current value]
     #[arg(long)]
     image: Option<String>,
-    /// The port that its container listens at [default: the one it has, or 80]
+    /// Container port [default: the current value, or 80]
     #[arg(long)]
     port: Option<u16>,
-    /// An environment variable, as NAME=VALUE; a bare NAME takes its value from here. They replace those it has
+    /// Environment variable as NAME=VALUE, or NAME to use the local value. Replaces the current variables
     #[arg(short, long = "env", value_parser = syntax::environment, value_name = "NAME=VALUE")]
     environment: Vec<KeyValuePair>,
-    /// The path that answers 200 when it is well [default: the one it has, or /]
+    /// Health check path, which must return 200 [default: the current value, or /]
     #[arg(long, value_name = "PATH")]
     health_check: Option<String>,
     /// How long the application may take to start: failed health checks are ignored until then [default: the current value, or 120]
     #[arg(long, visible_alias = "grace-period", value_name = "SECONDS", value_parser = clap::value_parser!(i32).range(0..))]
     health_check_grace_period: Option<i32>,
-    /// CPU units of a task, 1024 a core [default: those it has, or 256]
+    /// CPU units per task, 1024 per core [default: the current value, or 256]
     #[arg(long, value_name = "UNITS")]
     cpu: Option<u32>,
-    /// Memory of a task [default: what it has, or 512]
+    /// Memory per task [default: the current value, or 512]
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
-    /// As many tasks at least [default: 1]
-    #[arg(long, value_name = "COUNT")]
+    /// Minimum task count [default: 1]
+    #[arg(long, value_name = "COUNT", visible_alias = "min")]
     least: Option<i32>,
-    /// As many at most [default: 20]
-    #[arg(long, value_name = "COUNT")]
+    /// Maximum task count [default: 20]
+    #[arg(long, value_name = "COUNT", visible_alias = "max")]
     most: Option<i32>,
-    /// Return at once
+    /// Do not wait for the deployment
     #[arg(short, long)]
     detach: bool,
-    /// How long it may take; exits with 4 when the time is over
+    /// Maximum time to wait; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "10m", value_name = "TIME")]
     timeout: Duration,
-    /// What its container runs
+    /// Container command
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

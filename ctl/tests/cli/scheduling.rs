@@ -191,7 +191,7 @@ async fn a_pause_is_decided_and_only_a_pause() {
     let stage = Stage::new(scripted(Answers { deployments: vec![over], ..Answers::default() })).await;
     let ran = stage.berth("service continue web").await;
     assert_eq!(ran.code, 1);
-    assert!(ran.stderr.contains("the deployment of web waits for nobody"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("the deployment of web is not awaiting approval"), "{}", ran.stderr);
 }
 
 #[tokio::test]

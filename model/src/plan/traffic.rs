@@ -46,7 +46,7 @@ pub fn plan(view: &State, proxies: &[Seen], now: Timestamp) -> Plan {
         }));
     }
     if !notes.is_empty() {
-        plan.notes.push(format!("{} tasks stand otherwise with their load balancers", notes.len()));
+        plan.notes.push(format!("target health changed for {} tasks", notes.len()));
     }
     let notes = notes.chunks(TASKS_PER_COMMAND).map(|notes| Command::NoteStandings(notes.to_vec()));
     plan.commands.extend(notes);

@@ -140,7 +140,7 @@ fn names(request: &pb::RequestCertificateRequest) -> Result<Vec<String>, ApiErro
     {
         if name.starts_with("*.") {
             return refuse(format!(
-                "{name} cannot be requested: who issues certificates asks the host itself, and *. is none. Import one instead."
+                "{name} cannot be requested: HTTP-01 validation does not support wildcard names. Import one instead."
             ));
         }
         let is_label = |label: &str| {

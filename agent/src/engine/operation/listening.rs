@@ -45,7 +45,7 @@ impl Operator {
             tracing::info!(
                 task = id,
                 ?ports,
-                "nobody listens where others are led; the task counts as running now"
+                "the task is not listening on its service ports; reporting it as running anyway"
             );
             Answer::Listening(id)
         }

@@ -23,30 +23,30 @@ use crate::wait::POLL;
 /// Let services move their tasks away, and place nothing new
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Tasks that belong to no service are left alone unless --stop-standalone says otherwise; `berth instance drains` names
-what a drain waits for. An instance whose agent is gone does not keep --wait waiting.
+One-off tasks keep running unless you pass --stop-standalone. `berth instance drains` shows what blocks a
+drain. --wait does not wait for an instance whose agent is disconnected.
 
 Examples:
   berth instance drain 3f2a91c0b7e4 --wait --timeout 10m
   berth instance drain 3f2a91c0b7e4 --deadline 5m --stop-standalone --wait
   berth instance activate 3f2a91c0b7e4")]
 pub(crate) struct Drain {
-    /// Ids, their beginnings, or ARNs
+    /// Instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
-    /// When this time is over, stop what is left of services, whatever their deployment configuration says
+    /// Stop remaining service tasks after this time, regardless of their deployment configuration
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     deadline: Option<Duration>,
-    /// At the deadline, stop tasks of no service as well
+    /// Also stop one-off tasks at the deadline
     #[arg(long, requires = "deadline")]
     stop_standalone: bool,
     /// Move persistent volumes to other instances, and wait for the copies; their tasks stop meanwhile
     #[arg(long)]
     move_volumes: bool,
-    /// Wait until nothing runs there any more
+    /// Wait until the instances have no running tasks
     #[arg(long)]
     wait: bool,
-    /// How long at most; exits with 4 when the time is over
+    /// Maximum time to wait; exits with 4 on timeout
     #[arg(long, value_parser = parse_duration, default_value = "30m", value_name = "TIME")]
     timeout: Duration,
 }

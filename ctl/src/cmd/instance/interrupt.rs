@@ -12,18 +12,19 @@ use crate::view;
 /// Take an instance back from tasks of FARGATE_SPOT
 #[derive(Debug, Args)]
 #[command(after_help = "\
-They have two minutes. Services start a successor elsewhere first; no other such task comes until the interruption is ended.
-An instance whose attribute berth.spot-hours is, for example, 20:00-06:00 (UTC) is interrupted outside these hours by itself.
+Spot tasks stop within two minutes; services start replacements first. No Spot task is placed on the
+instance until --end. An instance with the attribute berth.spot-hours, such as 20:00-06:00 (UTC), is
+interrupted automatically outside those hours.
 
 Examples:
   berth instance interrupt 3f2a91c0b7e4
   berth instance interrupt 3f2a91c0b7e4 --end
   berth instance attribute put 3f2a91c0b7e4 berth.spot-hours=20:00-06:00")]
 pub(crate) struct Interrupt {
-    /// Ids, their beginnings, or ARNs
+    /// Instance IDs, ID prefixes or ARNs
     #[arg(required = true)]
     instances: Vec<String>,
-    /// It is over: such tasks may come again
+    /// End the interruption and allow Spot tasks again
     #[arg(long)]
     end: bool,
 }

@@ -26,8 +26,8 @@ const ACTIVITIES: i32 = 20;
 /// Have the number of tasks follow the load
 #[derive(Debug, Args)]
 #[command(after_help = "\
-More tasks come within half a minute; fewer only once they were not needed for five minutes. Each of --cpu, --memory and
---requests is a policy of its own: any of them adds tasks, and all have to agree to take some away.
+Scales out within about 30 seconds, and scales in after five minutes of lower load. --cpu, --memory and
+--requests are separate policies: any one can scale out, but all must agree to scale in.
 
 Examples:
   berth service autoscale web --cpu 60 --min 2 --max 20
@@ -36,22 +36,22 @@ Examples:
 pub(crate) struct Autoscale {
     /// The service
     name: String,
-    /// The fewest tasks
+    /// Minimum task count
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..))]
     min: Option<i32>,
-    /// The most tasks
+    /// Maximum task count
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     max: Option<i32>,
-    /// Percent of the CPU that tasks reserve, to be kept on average
+    /// Target average CPU utilisation, in percent of the reservation
     #[arg(long, value_name = "PERCENT")]
     cpu: Option<f64>,
-    /// The same of memory
+    /// Target average memory utilisation, in percent of the reservation
     #[arg(long, value_name = "PERCENT")]
     memory: Option<f64>,
-    /// Requests a minute that its load balancer gives each task
+    /// Target load balancer requests per task per minute
     #[arg(long, value_name = "COUNT")]
     requests: Option<f64>,
-    /// Stop it: the number of tasks stays as it is
+    /// Disable autoscaling and keep the current task count
     #[arg(long, conflicts_with_all = ["min", "max", "cpu", "memory", "requests"])]
     off: bool,
 }

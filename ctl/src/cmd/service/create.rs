@@ -29,11 +29,11 @@ Examples:
   berth service create agent -t agent --daemon
   berth service create -f service.yaml --wait")]
 pub(crate) struct Create {
-    /// Its name: letters, digits, - and _ [default: the file's serviceName]
+    /// Service name: letters, digits, - and _ [default: the file's serviceName]
     name: Option<String>,
     #[command(flatten)]
     settings: Settings,
-    /// One task on every instance instead of a number of them
+    /// Run one task on every instance
     #[arg(long, conflicts_with = "desired_count")]
     daemon: bool,
     /// The launch type
@@ -42,7 +42,7 @@ pub(crate) struct Create {
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
     tags: Vec<Tag>,
-    /// A port, by the name of its mapping, that other services reach by the name of this service
+    /// Publish this named port mapping through Service Connect, under the service's name
     #[arg(long, value_name = "PORT-NAME")]
     connect: Option<String>,
     #[command(flatten)]

@@ -17,7 +17,7 @@ pub(crate) struct Delete {
     /// The services
     #[arg(required = true)]
     names: Vec<String>,
-    /// Even though they are scaled above 0: their tasks are stopped
+    /// Delete even if the desired count is above 0, and stop the tasks
     #[arg(long)]
     force: bool,
     #[command(flatten)]

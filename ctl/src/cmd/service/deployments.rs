@@ -28,10 +28,10 @@ use crate::wait::{POLL, WaitArgs, service as wait};
 pub(crate) struct Deployments {
     /// The service
     name: String,
-    /// The newest so many
+    /// Number of most recent deployments to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 20)]
     newest: usize,
-    /// Everything about each
+    /// Show the details of each deployment
     #[arg(long)]
     details: bool,
 }
@@ -39,8 +39,8 @@ pub(crate) struct Deployments {
 /// Go back to an earlier revision of a service
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without a revision: a deployment that is under way is stopped and undone; otherwise the service goes back to the last
-revision that worked. The images are those that the revision ran, whatever their tags mean by now.
+Without a revision, rolls back the deployment in progress, or else returns to the last successful revision.
+Tasks use the image digests of that revision, even if the tags have moved.
 
 Examples:
   berth service rollback web --wait
@@ -60,7 +60,7 @@ pub(crate) struct Rollback {
 pub(crate) struct Continue {
     /// The service
     name: String,
-    /// Undo the deployment instead
+    /// Roll back the deployment instead
     #[arg(long)]
     rollback: bool,
 }
@@ -180,7 +180,7 @@ impl Continue {
         let waits = DeploymentLifecycleHookStatus::AwaitingAction;
         let hook = newest.lifecycle_hook_details.iter().find(|hook| hook.status() == waits);
         let Some(hook) = hook else {
-            let message = format!("the deployment of {} waits for nobody", self.name);
+            let message = format!("the deployment of {} is not awaiting approval", self.name);
             return Err(
                 Failure::refused(message).hint("`berth service deployments --details` shows its hooks")
             );

@@ -19,10 +19,10 @@ pub(crate) struct Events {
     /// The services
     #[arg(required = true)]
     names: Vec<String>,
-    /// Go on showing them as they come
+    /// Stream new events
     #[arg(short, long)]
     follow: bool,
-    /// Only the last so many of those that are kept
+    /// Number of most recent events to show
     #[arg(long, value_name = "COUNT")]
     tail: Option<usize>,
 }

@@ -20,13 +20,13 @@ pub(in crate::cmd) const GRACE_PERIOD_SECONDS: i32 = 120;
 /// Where people reach a service
 #[derive(Debug, Args)]
 pub(in crate::cmd) struct Expose {
-    /// The port at which a load balancer answers for the service, on every host with a proxy
+    /// Create a load balancer that listens on this port on every proxy host
     #[arg(long, value_name = "PORT", requires = "port", value_parser = clap::value_parser!(u16).range(1..))]
     expose: Option<u16>,
-    /// The port of the container that gets the requests
+    /// Container port that receives the requests
     #[arg(long, value_name = "PORT", requires = "expose", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// What is asked for to see whether a task is well; any answer but a server error will do
+    /// Health check path; any response except a server error counts as healthy
     #[arg(long, value_name = "PATH", requires = "expose", default_value = "/")]
     health_path: String,
 }

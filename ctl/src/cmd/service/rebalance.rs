@@ -12,8 +12,8 @@ use crate::view;
 /// Move running tasks to where they would be placed now
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each task that moves is started elsewhere before it is stopped. At most a tenth of a service moves at a time: the
-command begins moves and does not wait for them.
+Each replacement starts before the old task stops. At most 10% of a service's tasks move at a time. The
+command does not wait for the moves to finish.
 
 Examples:
   berth service rebalance --dry-run
@@ -21,7 +21,7 @@ Examples:
 pub(crate) struct Rebalance {
     /// The service [default: every service of the cluster]
     name: Option<String>,
-    /// Only show what would move, and what not
+    /// Show the planned moves without making them
     #[arg(long)]
     dry_run: bool,
 }

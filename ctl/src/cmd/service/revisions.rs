@@ -33,7 +33,8 @@ pub(crate) struct Revisions {
 /// Show what differs between two revisions of a service
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without revisions: what the newest one changed. A revision is an ARN or a number, as `berth service revisions` shows it.
+By default, shows the changes in the latest revision. A revision is an ARN or a number from `berth service
+revisions`.
 
 Example:
   berth service diff web")]

@@ -17,26 +17,26 @@ pub(super) struct Settings {
     /// The task definition: family (its newest revision), family:revision or ARN
     #[arg(short, long, value_name = "NAME")]
     pub(super) task_definition: Option<String>,
-    /// How many tasks
+    /// Desired number of tasks
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) desired_count: Option<i32>,
-    /// How many of the desired tasks must stay healthy during a deployment, in percent
+    /// Minimum healthy tasks during a deployment, in percent of the desired count
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) minimum_healthy_percent: Option<i32>,
-    /// How many tasks there may be during a deployment, in percent of the desired ones
+    /// Maximum tasks during a deployment, in percent of the desired count
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(i32).range(0..))]
     pub(super) maximum_percent: Option<i32>,
-    /// Whether a deployment whose tasks keep failing is given up (on), and undone (rollback)
+    /// Fail a deployment whose tasks keep failing (on), and also roll it back (rollback)
     #[arg(long, value_enum, value_name = "WHAT")]
     pub(super) circuit_breaker: Option<CircuitBreaker>,
     /// Never run two tasks at once: a host that loses contact stops the task before it is replaced (true or false)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     pub(super) at_most_one: Option<bool>,
-    /// How a new version gets its requests: rolling, blue-green, canary or linear; also canary=5%/10m and linear=10%/6m, a share and a
-    /// time for each step
+    /// Deployment strategy: rolling, blue-green, canary or linear. Set the traffic share and time per step with
+    /// canary=5%/10m or linear=10%/6m
     #[arg(long, value_parser = strategy, value_name = "HOW")]
     pub(super) strategy: Option<Strategy>,
-    /// For how long both versions run once the new one gets all requests, as 10m
+    /// How long the old version keeps running after all traffic has shifted, such as 10m
     #[arg(long, value_parser = minutes, value_name = "TIME")]
     pub(super) bake_time: Option<i32>,
     /// How long failed health checks of a new task are ignored [default for a new service: 0, or 120 with --expose]
@@ -45,13 +45,13 @@ pub(super) struct Settings {
     /// Whether tasks are moved when availability zones are unevenly loaded: enabled or disabled
     #[arg(long, value_parser = rebalancing, value_name = "WHAT")]
     pub(super) availability_zone_rebalancing: Option<AvailabilityZoneRebalancing>,
-    /// Whether commands may be run in tasks that are started from now on: true or false
+    /// Allow `berth exec` in new tasks: true or false
     #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "WHETHER")]
     pub(super) enable_execute_command: Option<bool>,
-    /// Where the tags of tasks that are started from now on come from: service, task_definition or none
+    /// Source of the tags of new tasks: service, task_definition or none
     #[arg(long, value_parser = propagate_tags, value_name = "SOURCE")]
     pub(super) propagate_tags: Option<PropagateTags>,
-    /// Whether tasks that are started from now on have the tags aws:ecs:clusterName and aws:ecs:serviceName: true or false
+    /// Tag new tasks with aws:ecs:clusterName and aws:ecs:serviceName: true or false
     #[arg(long = "enable-ecs-managed-tags", num_args = 0..=1, default_missing_value = "true", value_name = "WHETHER")]
     pub(super) enable_ecs_managed_tags: Option<bool>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order
@@ -62,7 +62,7 @@ pub(super) struct Settings {
     pub(super) placement_constraint: Vec<PlacementConstraint>,
     #[command(flatten)]
     pub(super) network: Network,
-    /// The request as a file, JSON or YAML, as AWS writes it; flags win over it; - is standard input
+    /// ECS request as a JSON or YAML file, or - for standard input; flags override it
     #[arg(short, long, value_name = "FILE")]
     pub(super) file: Option<String>,
 }

@@ -24,7 +24,7 @@ use crate::wait::WaitArgs;
     ])),
     override_usage = "berth service update <NAME> <WHAT TO CHANGE>...",
     after_help = "\
-What is not named stays as it is. A file can also clear things: an empty list clears, an absent one does not.
+Settings that you omit are unchanged. In a file, an empty list clears a setting.
 
 Examples:
   berth service update web --task-definition web:8 --wait

@@ -214,7 +214,7 @@ fn name(
     }
     let endpoint = free_address(tables, &format!("{discovery_name}.{}", namespace.name));
     let endpoint = endpoint.ok_or_else(|| {
-        let text = format!("All addresses of {RANGE} stand for names already.");
+        let text = format!("The Service Connect IP range {RANGE} is exhausted.");
         ApiError::new(Exception::LimitExceeded, text)
     })?;
     Ok(Some(Name {
