@@ -3,7 +3,8 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use berth_tests::harness::command::{run, signal};
+use berth_proto::ecs::v1 as ecs;
+use berth_tests::harness::command::run;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_hosts, require_shell_image};
@@ -89,7 +90,7 @@ async fn a_volume_configured_at_launch_can_outlive_its_task() {
     }
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     register(&fleet, json!([{"name": "rows", "configuredAtLaunch": true}]), json!({})).await;
-    let mut volumes = json!([{"name": "rows", "managedEBSVolume": {"roleArn": "any", "sizeInGiB": 1, "volumeType": "gp3"}}]);
+    let volumes = json!([{"name": "rows", "managedEBSVolume": {"roleArn": "any", "sizeInGiB": 1, "volumeType": "gp3"}}]);
     send(
         &fleet,
         &["service", "create", "db", "-t", "db", "-f", "-"],
@@ -98,14 +99,24 @@ async fn a_volume_configured_at_launch_can_outlive_its_task() {
     .await;
     assert_eq!(shell(&fleet, "grep -c ' /rows ' /proc/mounts").await.1.trim(), "1");
 
-    volumes[0]["managedEBSVolume"]["terminationPolicy"] = json!({"deleteOnTermination": false});
-    let overrides = json!({"containerOverrides": [{"name": "db", "command": ["touch", "/rows/result"]}]});
-    send(
-        &fleet,
-        &["task", "run", "-f", "-"],
-        json!({"taskDefinition": "db", "volumeConfigurations": volumes, "overrides": overrides}),
-    )
-    .await;
+    let policy = ecs::TaskManagedEbsVolumeTerminationPolicy { delete_on_termination: Some(false) };
+    let ebs =
+        ecs::TaskManagedEbsVolumeConfiguration { termination_policy: Some(policy), ..Default::default() };
+    let command = ecs::ContainerOverride {
+        name: Some("db".into()),
+        command: vec!["touch".into(), "/rows/result".into()],
+        ..Default::default()
+    };
+    let request = ecs::RunTaskRequest {
+        task_definition: Some("db".into()),
+        volume_configurations: vec![ecs::TaskVolumeConfiguration {
+            name: Some("rows".into()),
+            managed_ebs_volume: Some(ebs),
+        }],
+        overrides: Some(ecs::TaskOverride { container_overrides: vec![command], ..Default::default() }),
+        ..Default::default()
+    };
+    fleet.api().tasks.run_task(request).await.unwrap();
     shows(&fleet, &["volume", "list"], "AVAILABLE").await;
     let name = fleet.berth(&["volume", "list", "-o", "name"]).await.unwrap().trim().to_owned();
     assert!(
@@ -130,15 +141,14 @@ async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen()
     register(&fleet, json!([]), json!({})).await;
     fleet.berth(&["service", "create", "db", "-t", "db", "--at-most-one"]).await.unwrap();
     let (first, _) = shell(&fleet, "true").await;
-    let agent = fleet.pid(Member::Agent(first)).unwrap();
-    signal(agent, "STOP");
+    fleet.signal(Member::Agent(first), "STOP");
     until("the other host runs the task", LATER, async || {
         ensure!(!fleet.containers(1 - first)?.is_empty());
         Ok(())
     })
     .await;
     assert_eq!(fleet.containers(first).unwrap(), []);
-    signal(agent, "CONT");
+    fleet.signal(Member::Agent(first), "CONT");
     shows(&fleet, &["events"], "is STOPPED").await;
     assert_eq!(shell(&fleet, "true").await.0, 1 - first);
     fleet.allow_disturbance();

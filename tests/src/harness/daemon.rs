@@ -192,6 +192,10 @@ impl Daemon {
         if let Some(pid) = self.pid.or_else(|| child_of(self.child.as_ref()?.id())) {
             signal(pid, name);
         }
+        // On a host, `nsenter` stops itself when its child stops.
+        if let Some(child) = self.child.as_ref().filter(|_| name == "CONT") {
+            signal(child.id(), name);
+        }
     }
 
     /// Kills it as a crash would: no handler runs, nothing is flushed.
@@ -202,6 +206,8 @@ impl Daemon {
             Some(pid) => signal(pid, "KILL"),
             None => drop(child.kill()),
         }
+        // A stopped `nsenter` would never notice.
+        signal(child.id(), "CONT");
         let _ = child.wait();
     }
 

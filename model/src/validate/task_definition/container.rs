@@ -163,7 +163,9 @@ pub(super) fn is_path_of_a_file(path: &str) -> bool {
 
 /// Also holds for the labels of volumes.
 pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    match labels.keys().find(|label| label.starts_with(AGENTS_LABELS)) {
+    match labels.keys().find(|label| {
+        label.starts_with(AGENTS_LABELS) && !crate::validate::volume::definition::is_label(label)
+    }) {
         None => Ok(()),
         Some(label) => Err(ApiError::client(format!(
             "The label '{label}' is not for task definitions: agents tell by those that begin with '{AGENTS_LABELS}' whose a \

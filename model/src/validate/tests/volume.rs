@@ -308,7 +308,7 @@ fn only_a_newer_copy_takes_the_volume() {
     assert!(cluster.advance(Step::Fail("cancelled".into())));
     assert_eq!(adoptions(&cluster.machine.state), []);
 
-    backup.go_on_at(cluster.machine.revision);
+    backup.go_on_at(cluster.machine.revision, cluster.machine.now);
     cluster.machine.state = backup;
     cluster.machine.must(adoptions(&cluster.machine.state).remove(0));
     cluster.run();

@@ -11,6 +11,11 @@ const VOLUME_LABEL: &str = "berth.volume";
 const CONTAINER_LABEL: &str = "berth.volume.";
 const NAME_LENGTH: usize = 255;
 
+/// Whether a label key is one of these. All other keys that begin with `berth.` are reserved for agents.
+pub(in crate::validate) fn is_label(key: &str) -> bool {
+    key == VOLUME_LABEL || key.starts_with(CONTAINER_LABEL)
+}
+
 /// The persistent volumes that a definition mounts.
 pub(in crate::validate) fn claims(definition: &pb::TaskDefinition) -> Result<Vec<Claim>, ApiError> {
     let of_volumes = definition.volumes.iter().filter_map(|volume| {

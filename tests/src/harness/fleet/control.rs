@@ -63,6 +63,11 @@ impl Fleet {
         self.seat_mut(member).daemon.kill();
     }
 
+    /// Sends a signal, such as `STOP` or `CONT`.
+    pub fn signal(&mut self, member: Member, name: &str) {
+        self.seat_mut(member).daemon.signal(name);
+    }
+
     /// SIGTERM, and waits for the end.
     ///
     /// # Panics
