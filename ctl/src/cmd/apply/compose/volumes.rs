@@ -13,7 +13,7 @@ use super::{Scope, entries, items, text};
 /// The prefix of the label that makes a volume of a task definition persistent.
 const PERSISTENT: &str = "berth.volume.";
 /// The label that lists the project's volumes with bare names. Every service has it, so it outlives any one mount.
-const BARE: &str = "berth.compose.bare-volumes";
+const BARE: &str = "berth-compose.bare-volumes";
 /// Every host has its own; they hold no application data.
 const SYSTEM_PATHS: [&str; 13] = [
     "/dev",
