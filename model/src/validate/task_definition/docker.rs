@@ -1,7 +1,7 @@
 //! Validates `dockerOptions`, Berth's extension of a container definition.
 
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use berth_proto::ecs::v1 as pb;
 
