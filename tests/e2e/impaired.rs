@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::NetworkMode;
+use berth_tests::harness::daemon::{Daemon, Place};
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::http::ask;
 use berth_tests::harness::require_hosts;
@@ -134,5 +135,42 @@ async fn a_leader_without_a_quorum_drops_its_sessions() {
     fleet.leader().await;
     deploy(&fleet, "web", 1).await;
     drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
+    let mut fleet = Fleet::builder().controllers(2).agents(1).simulated().start().await;
+    fleet.allow("no leader hears this controller");
+    fleet.allow_disturbance();
+    let mut proxy = fleet.start_proxy("proxy").await.unwrap();
+    fleet.kill(Member::Controller(1));
+    let prefix = fleet.scratch("notify").display().to_string();
+    let check = async |daemon: &mut Daemon| {
+        let path = format!("{prefix}-{}", daemon.name());
+        let socket = tokio::net::UnixDatagram::bind(&path).unwrap();
+        daemon.kill();
+        daemon.set_variable("NOTIFY_SOCKET", &path);
+        daemon.set_variable("WATCHDOG_USEC", "3000000");
+        daemon.spawn(&Place::Here).unwrap();
+        daemon.ready().await.unwrap();
+        let mut message = [0; 64];
+        // Those sent during start-up were not preceded by a probe.
+        while socket.try_recv(&mut message).is_ok() {}
+        for _ in 0..3 {
+            let length = tokio::time::timeout(SOON, socket.recv(&mut message)).await.unwrap().unwrap();
+            assert_eq!(&message[..length], b"WATCHDOG=1\n", "{}", daemon.name());
+        }
+        daemon.kill();
+        daemon.set_variable("WATCHDOG_USEC", "0");
+        daemon.spawn(&Place::Here).unwrap();
+        daemon.ready().await.unwrap();
+    };
+    check(fleet.daemon_mut(Member::Controller(0))).await;
+    check(fleet.daemon_mut(Member::Agent(0))).await;
+    check(&mut proxy).await;
+    drop(proxy);
+    fleet.start(Member::Controller(1)).await;
+    fleet.leader().await;
     fleet.finish().await;
 }

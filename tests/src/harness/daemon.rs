@@ -32,6 +32,8 @@ pub struct Daemon {
     name: String,
     program: PathBuf,
     arguments: Vec<String>,
+    variables: Vec<(String, String)>,
+    is_frozen: bool,
     log: PathBuf,
     ready_file: PathBuf,
     child: Option<Child>,
@@ -64,6 +66,8 @@ impl Daemon {
             name: name.to_owned(),
             program,
             arguments,
+            variables: Vec::new(),
+            is_frozen: false,
             log: dir.join("log"),
             ready_file: dir.join("ready.json"),
             child: None,
@@ -148,6 +152,7 @@ impl Daemon {
             .args(flags)
             .arg("--ready-file")
             .arg(&self.ready_file);
+        command.envs(self.variables.iter().cloned());
         command.env("NO_COLOR", "1").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if self.program.ends_with("berth-controller") {
             // As its unit of systemd has it.
@@ -188,10 +193,26 @@ impl Daemon {
     }
 
     /// Sends it a signal, such as `STOP` or `CONT`.
-    pub fn signal(&self, name: &str) {
+    pub fn signal(&mut self, name: &str) {
         if let Some(pid) = self.pid.or_else(|| child_of(self.child.as_ref()?.id())) {
             signal(pid, name);
         }
+        self.is_frozen = name == "STOP";
+        if !self.is_frozen {
+            self.resume_parent();
+        }
+    }
+
+    /// `nsenter` stops itself when its child stops. When it continues, so does the child.
+    fn resume_parent(&self) {
+        if let Some(child) = self.child.as_ref().filter(|_| self.pid.is_none()) {
+            signal(child.id(), "CONT");
+        }
+    }
+
+    /// Sets an environment variable, from the next start on.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
         // On a host, `nsenter` stops itself when its child stops.
         if let Some(child) = self.child.as_ref().filter(|_| name == "CONT") {
             signal(child.id(), name);
@@ -200,6 +221,9 @@ impl Daemon {
 
     /// Kills it as a crash would: no handler runs, nothing is flushed.
     pub fn kill(&mut self) {
+        if self.is_frozen {
+            self.signal("CONT");
+        }
         let Some(mut child) = self.child.take() else { return };
         // Whoever stands before it ends with it, and not earlier: what it held is free then.
         match self.pid.take().or_else(|| child_of(child.id())) {

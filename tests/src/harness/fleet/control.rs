@@ -58,6 +58,11 @@ impl Fleet {
         self.seat(member).daemon.is_running()
     }
 
+    /// The process of a member.
+    pub fn daemon_mut(&mut self, member: Member) -> &mut crate::harness::daemon::Daemon {
+        &mut self.seat_mut(member).daemon
+    }
+
     /// `kill -9`.
     pub fn kill(&mut self, member: Member) {
         self.seat_mut(member).daemon.kill();
