@@ -4,6 +4,7 @@ use berth_proto::ecs::v1::TaskStopCode;
 
 use super::super::*;
 use super::host::{Host, container, task};
+use crate::runtime::Runtime as _;
 
 #[tokio::test(start_paused = true)]
 async fn what_runs_is_adopted_and_not_started_again() {

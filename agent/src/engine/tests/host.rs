@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use berth_model::resource::Capacity;
 use berth_process::shutdown::Shutdown;
 
 use super::super::*;
 use crate::definition::Interner;
 use crate::ledger::memory::Shared;
+use crate::pause::Pauses;
+use crate::runtime::Runtime;
 use crate::runtime::sim::{self, Sim};
-use crate::task::hooks::image::PullBehavior;
+use crate::task::hooks::image::{Images, PullBehavior};
 
 /// Far more than anything here takes in simulated time.
 const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);

@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::super::*;
 use super::host::{Host, container, task};
+use crate::runtime::Runtime as _;
 
 fn large(name: &str, image: &str) -> ContainerDefinition {
     ContainerDefinition { cpu: Some(512), ..container(name, image) }
