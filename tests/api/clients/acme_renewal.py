@@ -29,7 +29,7 @@ if os.environ["STEP"] == "first":
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(os.environ["CA"])
     pebble = HTTPSConnection("127.0.0.1", int(os.environ["MANAGEMENT_PORT"]), context=context, timeout=30)
-    pebble.request("POST", "/set-renewal-info/", json.dumps(body))
+    pebble.request("POST", "/set-renewal-info/", json.dumps(body), {"User-Agent": "berth-tests"})
     response = pebble.getresponse()
     assert response.status == 200, response.read()
 else:
