@@ -78,7 +78,7 @@ again() {
     # Only those that have processes and containers of their own are found there.
     passed=$(grep -cE '^test .* \.\.\. ok' "$AGAIN")
     [ "$passed" = ${#failed[@]} ] || return 1
-    printf 'passed only by itself: %s\n' "${failed[@]}" >>"$ALONE"
+    printf 'FLAKY (passed only on retry): %s\n' "${failed[@]}" >>"$ALONE"
 }
 
 tests_or_again() {
