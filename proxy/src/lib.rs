@@ -19,7 +19,6 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::ProxyIdentity;
 use berth_process::net::{self, Connector, Listen as _};
 use berth_process::ops::{self, Readiness};
-use berth_process::presence;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
 

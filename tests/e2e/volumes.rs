@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use super::{LATER, SOON};
 
 const FILL: &str = "cd /rows && head -c 3000000 /dev/urandom >table && ln table hard && ln -s table soft && mkfifo pipe && \
-                    truncate -s 5G sparse && chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 >/files/upload";
-const LIST: &str = "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && du sparse && sha256sum table /files/*";
+                    truncate -s 5G sparse && chown 70:71 . table && chmod 4750 table && chmod 700 . && echo 1 | tee /files/a >/notes/b";
+const LIST: &str = "cd /rows && stat -c '%N %F %a %u:%g' . * && stat -c '%h %s %Y' table && du sparse && sha256sum table /files/* /notes/*";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
@@ -23,8 +23,13 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     }
     let mut fleet = Fleet::builder().agents(2).on_hosts().start().await;
     let shared = json!({"scope": "shared", "autoprovision": true, "labels": {"berth.volume": "rows"}});
-    let volumes = json!([{"name": "rows", "dockerVolumeConfiguration": shared}, {"name": "files", "host": {"sourcePath": fleet.scratch("files")}}]);
-    register(&fleet, volumes, json!({"berth.volume.files": "files"})).await;
+    let volumes = json!([
+        {"name": "rows", "dockerVolumeConfiguration": shared},
+        // Both hosts see the same directory here, and each has its own /run/containerd.
+        {"name": "files", "host": {"sourcePath": fleet.scratch("files")}},
+        {"name": "notes", "host": {"sourcePath": "/run/containerd/project/notes"}},
+    ]);
+    register(&fleet, volumes, json!({"berth.volume.files": "files", "berth.volume.notes": "notes"})).await;
     fleet.berth(&["service", "create", "db", "-t", "db"]).await.unwrap();
     let (first, content) = shell(&fleet, &format!("{FILL} && {LIST}")).await;
     let second = 1 - first;
@@ -69,7 +74,9 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     shows(&fleet, &["service", "events", "db"], "is on an instance that is not connected").await;
     assert_eq!(fleet.containers(first).unwrap(), []);
     fleet.berth(&["volume", "restore", "rows", &backup, "--to", &ids[first]]).await.unwrap();
-    fleet.berth(&["volume", "release", "files", "--to", &ids[first]]).await.unwrap();
+    for path in ["files", "notes"] {
+        fleet.berth(&["volume", "release", path, "--to", &ids[first]]).await.unwrap();
+    }
     assert_eq!(shell(&fleet, LIST).await, (first, content));
 
     // Data that has disappeared is not replaced by an empty volume.

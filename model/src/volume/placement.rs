@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::{Claim, Kind, Volume, lookup};
 use crate::container_instance::{ContainerInstance, InstanceStatus};
 use crate::id::{ClusterName, InstanceId, TaskId};
-use crate::service::Service;
+use crate::service::{Service, ServiceStatus};
 use crate::state::State;
-use crate::task::DesiredStatus;
+use crate::task::{DesiredStatus, Task};
 
 /// Why a volume keeps a task off an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -121,9 +121,13 @@ fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Cl
         return Some(Obstacle::OtherCopy(other));
     }
     let mut writers = lookup::users(view, volume).filter(|(_, claim)| claim.is_writable);
-    writers
-        .find(|(task, _)| task.desired == DesiredStatus::Stopped)
-        .map(|(task, _)| Obstacle::Writer(task.id))
+    writers.find(|(task, _)| is_leaving(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
+}
+
+/// Whether a task is stopping, or is about to because its service was deleted.
+fn is_leaving(view: &State, task: &Task) -> bool {
+    let service = task.service().and_then(|key| view.service(&key));
+    task.desired == DesiredStatus::Stopped || service.is_some_and(|it| it.status != ServiceStatus::Active)
 }
 
 fn own_copy(view: &State, service: &Service, claim: &Claim) -> Option<InstanceId> {

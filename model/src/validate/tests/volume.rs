@@ -220,6 +220,17 @@ fn a_replacement_starts_on_the_same_host_after_the_old_writer_has_exited() {
 }
 
 #[test]
+fn a_renamed_service_waits_for_the_writer_of_the_deleted_one() {
+    let mut cluster = Cluster::with_database();
+    cluster.machine.must(Command::DeleteService(service_key("db")));
+    cluster.create("database", &[("rows", true)], json!({})).unwrap();
+    cluster.plan();
+    assert!(cluster.live("database").is_empty() && cluster.events("database").contains("still writes"));
+    cluster.run();
+    assert_eq!(Some(cluster.only("database").instance), cluster.volume().host);
+}
+
+#[test]
 fn a_service_waits_for_a_drained_or_lost_host_until_its_volume_is_released() {
     let mut cluster = Cluster::with_database();
     let task = cluster.only("db");
