@@ -2,6 +2,7 @@
 //! planner ever sees a gap to fill.
 
 use super::Context;
+use super::rollout::failure_of;
 use super::service::record_event;
 use crate::change::Change;
 use crate::state::State;
@@ -25,6 +26,7 @@ pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) 
     }
     let Some(exit) = exit(context.state, after) else { return };
     let Some(key) = after.service() else { return };
+    let now = context.now;
     let Ok(service) = context.service_mut(&key) else { return };
     let attempts = service.spec.restart_policy.and_then(|policy| policy.max_attempts);
     let Some(primary) = service.deployments.first_mut().filter(|one| Some(one.id) == after.deployment())
@@ -39,6 +41,8 @@ pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) 
     if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
         if exit == Exit::Failure {
             *primary.trouble.abandoned_count.get_or_insert(0) += 1;
+            // The planner may scale the task in before it is STOPPED, and then no crash is recorded.
+            primary.trouble.last_failure = Some(failure_of(after, now));
         }
         service.desired_count = service.desired_count.saturating_sub(1);
         service.generation += 1;

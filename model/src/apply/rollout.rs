@@ -247,14 +247,14 @@ pub(super) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
 pub(super) fn note_crash(context: &mut Context<'_>, task: &Task) {
     let observed = &task.observed;
     let ran = observed.started_at.zip(observed.stopped_at).map(|(from, to)| to.since(from));
-    let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
-    let failure = TaskFailure {
-        task: task.id,
-        reason: explained(task, reason),
-        last_log_lines: last_lines(task),
-        at: context.now,
-    };
+    let failure = failure_of(task, context.now);
     note_failure(context, task, ran, failure);
+}
+
+/// Why a task stopped by itself.
+pub(super) fn failure_of(task: &Task, at: crate::time::Timestamp) -> TaskFailure {
+    let reason = task.stop_reason().map_or("Task failed to start", |stop| &stop.reason).to_owned();
+    TaskFailure { task: task.id, reason: explained(task, reason), last_log_lines: last_lines(task), at }
 }
 
 /// A task that fails its health checks.

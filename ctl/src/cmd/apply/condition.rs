@@ -124,8 +124,7 @@ impl Status<'_> {
             return Err(deployment.rollout_state_reason());
         }
         if deployment.abandoned_count() > 0 {
-            // The reason is recorded when the task has stopped.
-            return deployment.last_failure_reason.as_deref().map_or(Ok(None), Err);
+            return Err(deployment.last_failure_reason());
         }
         if deployment.desired_count() == 0 {
             return match (deployment.completed_count(), condition) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use berth_proto::discovery::v1::CreateHttpNamespaceRequest;
 use berth_proto::ecs::v1 as ecs;
+use berth_proto::volume::v1::DescribeVolumesRequest;
 
 use super::change::{Kind, Plan, Resource, definition_checksum};
 use super::condition::Waiter;
@@ -15,7 +16,6 @@ use super::{network, secret, service};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
-use crate::view::service::primary;
 use crate::wait::WaitArgs;
 use crate::wait::service::{Story, until_stable};
 
@@ -89,6 +89,13 @@ impl Run<'_> {
     /// Creates what services refer to. Task definitions come first, so that an invalid one affects nothing that is running.
     async fn prepare(&mut self) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
+        if manifest.project.is_some() {
+            // Controllers without this call would also ignore network aliases, restart policies and host addresses.
+            session
+                .client
+                .call(DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() })
+                .await?;
+        }
         for definition in &manifest.definitions {
             let family = definition.family();
             if self.plan.changes(Resource::Definition, family) {
@@ -181,23 +188,12 @@ impl Run<'_> {
             request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         }
         request.load_balancers.extend(attached);
-        let result = match &known {
+        match &known {
             Some(known) => self.update(wanted, request, known).await?,
             None => {
                 request.client_token = Some(crate::cmd::task::client_token());
-                session.client.call(request).await?.service
+                session.client.call(request).await?;
             }
-        };
-        let has_aliases = |it: &Option<ecs::ServiceConnectConfiguration>| {
-            it.iter().any(|it| !it.network_aliases.is_empty())
-        };
-        let is_stored = result
-            .as_ref()
-            .and_then(primary)
-            .is_some_and(|it| has_aliases(&it.service_connect_configuration));
-        if has_aliases(&wanted.request.service_connect_configuration) && !is_stored {
-            return Err(Failure::refused("the controllers do not support Compose networks")
-                .hint("upgrade them, then apply again"));
         }
         if let Some(it) = wanted.scaling {
             Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
@@ -212,7 +208,7 @@ impl Run<'_> {
         wanted: &Wanted,
         request: ecs::CreateServiceRequest,
         known: &ecs::Service,
-    ) -> Result<Option<ecs::Service>, Failure> {
+    ) -> Result<(), Failure> {
         let (session, name) = (self.session, known.service_name());
         let mut scaled = Scaled::load(session, name).await?;
         if wanted.scaling.is_some() || service::had(known, "scaling") {
@@ -229,12 +225,12 @@ impl Run<'_> {
         if self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
             update.force_new_deployment = Some(true);
         }
-        let updated = session.client.call(update).await?.service;
+        session.client.call(update).await?;
         session
             .client
             .call(ecs::TagResourceRequest { resource_arn: known.service_arn.clone(), tags: request.tags })
             .await?;
-        Ok(updated)
+        Ok(())
     }
 }
 

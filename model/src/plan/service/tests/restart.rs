@@ -27,6 +27,8 @@ fn runs(max_attempts: Option<i32>, codes: &[Option<i32>]) -> (usize, usize) {
         world.machine.end(id);
         world.come_to_rest();
     }
+    let has_failed = codes.iter().any(|code| *code != Some(0));
+    assert_eq!(world.service().deployments[0].trouble.last_failure.is_some(), has_failed, "{codes:?}");
     (world.machine.state.tasks().count(), world.wanted().len())
 }
 
