@@ -13,6 +13,8 @@ use crate::feed::Feed;
 use crate::session::Sessions;
 use crate::session::registry::Registry as LiveSessions;
 
+pub(crate) mod reconcilers;
+
 /// Counted when somebody asks: the view is there anyway.
 #[derive(Debug)]
 struct StateCollector {

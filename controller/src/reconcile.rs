@@ -56,6 +56,10 @@ const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
 /// How often what is over is looked at.
 const REAPER_RESYNC: Duration = Duration::from_secs(60);
 
+/// Reconcilers that evaluate users' queries over metrics on disk. They plan on a blocking thread, so that many or slow
+/// queries cannot delay Raft.
+const READ_METRICS: [&str; 2] = ["alarm", "autoscaling"];
+
 /// How soon to look again after a proposal that did not get through.
 const RETRY: Duration = Duration::from_millis(200);
 
@@ -290,7 +294,7 @@ fn row<K: berth_process::reconcile::Key>(
         keys(state).into_iter().map(move |key| At { region: region.clone(), key })
     };
     let keys = move || view().every_region().flat_map(&of_region).collect();
-    Row::new(name, resync, keys, move |key| round(context.clone(), key, plan))
+    Row::new(name, resync, keys, move |key| round(name, context.clone(), key, plan))
 }
 
 fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
@@ -360,13 +364,25 @@ fn plan_reaper(context: &Context, view: &State, _: &Everything, now: Timestamp) 
 
 /// One round of one key.
 async fn round<K: berth_process::reconcile::Key>(
+    name: &'static str,
     context: Context,
     key: At<K>,
     plan: fn(&Context, &State, &K, Timestamp) -> Plan,
 ) -> Outcome {
     let now = context.proposer.now();
     let view = (context.view)().in_region(key.region.as_ref());
-    let plan = plan(&context, &view, &key.key, now);
+    let plan = if READ_METRICS.contains(&name) {
+        let (context, view, key) = (context.clone(), view.clone(), key.key.clone());
+        let planned = tokio::task::spawn_blocking(move || plan(&context, &view, &key, now)).await;
+        match planned.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(plan) => plan,
+            // The driver quarantines the key.
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(cancelled)) => return Outcome::quiescent(cancelled.to_string()),
+        }
+    } else {
+        plan(&context, &view, &key.key, now)
+    };
     let next_wake = plan.next_wake.map(|at| at.since(now));
     let reason = plan.notes.join("; ");
     if plan.commands.is_empty() {

@@ -347,6 +347,7 @@ impl Assembled {
         );
         let aws = console.beside(aws.into_routes());
         metrics::register(registry, &sessions, consensus.feed(), disk.clone());
+        metrics::reconcilers::register(registry, Arc::clone(&current));
         metric_store::exposed::register(registry, metrics.clone(), clock.clone());
         let (feed, silent) = (consensus.feed().clone(), leases.clone());
         let (seen, live) = (heard.clone(), heard.clone());

@@ -205,6 +205,7 @@ impl Reconciling {
                 .map_or(0, |round| u64::try_from(round.duration.as_micros()).unwrap_or(u64::MAX)),
             queued: u32::try_from(status.queue_length).unwrap_or(u32::MAX),
             restless_keys: status.restless.clone(),
+            quarantined_keys: status.quarantined.clone(),
         }
     }
 }

@@ -17,9 +17,11 @@
 //! is *restless*: it is warned of once, and its rounds of that kind are spaced by [`RESTLESS_PAUSE`], so that a
 //! command that is rejected for ever costs little. Wake-ups from outside are never held back.
 //!
-//! `act` runs inside the driver's task: a panic in it ends the driver, and the driver's end is the process's.
+//! A panic in `act` *quarantines* its key: the key is reported, ignores wake-ups, and is retried with backoff until a round
+//! succeeds. Other keys go on.
 
 mod driver;
+mod quarantine;
 mod queue;
 mod status;
 

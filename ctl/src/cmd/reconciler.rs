@@ -25,7 +25,10 @@ impl Reconciler {
         context.output.result(
             &response,
             || response.reconcilers.iter().map(|one| one.name.clone()).collect(),
-            || context.output.table(&table, "No reconciler runs: is there a leader? `berth controller list`"),
+            || {
+                context.output.table(&table, "No reconciler runs: is there a leader? `berth controller list`")
+                    + &view::admin::quarantined(&response.reconcilers)
+            },
         )?;
         Ok(Exit::Success)
     }

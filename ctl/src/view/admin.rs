@@ -65,6 +65,17 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
     table
 }
 
+/// One line for each quarantined key, with the message of its panic.
+pub(crate) fn quarantined(reconcilers: &[Reconciler]) -> String {
+    let lines = reconcilers.iter().flat_map(|reconciler| {
+        let keys = reconciler.quarantined_keys.iter();
+        keys.map(|(key, panic)| {
+            format!("\nQuarantined: {} {key}: the planner panicked: {panic:?}", reconciler.name)
+        })
+    });
+    lines.collect()
+}
+
 fn microseconds(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}µs"),
@@ -87,6 +98,14 @@ pub(crate) fn event(event: &Event) -> (String, String, String) {
 mod tests {
     use super::*;
     use crate::table::Surface;
+
+    #[test]
+    fn a_quarantined_key_is_shown_with_its_panic() {
+        let quarantined_keys = [("default/web".to_owned(), "overflow".to_owned())].into();
+        let service = Reconciler { name: "service".to_owned(), quarantined_keys, ..Reconciler::default() };
+        let shown = quarantined(&[service, Reconciler::default()]);
+        assert_eq!(shown, "\nQuarantined: service default/web: the planner panicked: \"overflow\"");
+    }
 
     #[test]
     fn the_leader_stands_out() {

@@ -1,5 +1,6 @@
 //! The loop: starts what is due, and waits for what comes next.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,11 +12,13 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{Instrument, debug, info, info_span, warn};
+use tracing::{Instrument, debug, error, info, info_span, warn};
 
+use super::quarantine::Quarantine;
 use super::queue::Queue;
 use super::status::{RESTLESS_LISTED, Rest, Restless};
 use super::{Key, Outcome, RESTLESS_PAUSE, Round, Row, Status};
+use crate::shutdown::panic_text;
 
 /// What the handles and the driver share. The queue is a set of keys, so waking needs no channel that could fill.
 #[derive(Debug)]
@@ -31,12 +34,14 @@ pub(super) struct Driver<K: Key> {
     shared: Arc<Shared<K>>,
     in_flight: FuturesUnordered<BoxFuture<'static, Ended<K>>>,
     restless: Restless<K>,
+    quarantine: Quarantine<K>,
     status: watch::Sender<Status>,
 }
 
 struct Ended<K> {
     key: K,
-    outcome: Outcome,
+    /// The error is the message of a panic.
+    outcome: Result<Outcome, String>,
     duration: Duration,
 }
 
@@ -66,7 +71,17 @@ impl<K: Key> Driver<K> {
     pub(super) fn new(row: Row<K>, shared: Arc<Shared<K>>) -> (Self, watch::Receiver<Status>) {
         let (status, watch) = watch::channel(Status { name: row.name, ..Status::default() });
         let restless = Restless::new(row.restless_after);
-        (Self { row, shared, in_flight: FuturesUnordered::new(), restless, status }, watch)
+        (
+            Self {
+                row,
+                shared,
+                in_flight: FuturesUnordered::new(),
+                restless,
+                quarantine: Quarantine::new(),
+                status,
+            },
+            watch,
+        )
     }
 
     pub(super) async fn run(mut self, token: CancellationToken) {
@@ -122,16 +137,32 @@ impl<K: Key> Driver<K> {
             let Some(key) = self.shared.queue.lock().start(started) else {
                 return;
             };
+            if let Some(retry_at) = self.quarantine.retry_at(&key).filter(|at| *at > started) {
+                self.shared.queue.lock().finish(key, Some(retry_at));
+                continue;
+            }
             // A trace of its own: what a round does was asked for by nobody's request.
             let span = info_span!(parent: None, "reconcile", reconciler = self.row.name, %key);
-            let acting = span.in_scope(|| (self.row.act)(key.clone()));
-            let round = acting.map(move |outcome| Ended { key, outcome, duration: started.elapsed() });
+            // A round keeps no state, so a panic leaves nothing half changed.
+            let acting = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.row.act)(key.clone()))));
+            let round = async move {
+                let outcome = match acting {
+                    Ok(acting) => AssertUnwindSafe(acting).catch_unwind().await,
+                    Err(panic) => Err(panic),
+                };
+                Ended {
+                    key,
+                    outcome: outcome.map_err(|panic| panic_text(&*panic)),
+                    duration: started.elapsed(),
+                }
+            };
             self.in_flight.push(round.instrument(span).boxed());
         }
     }
 
     fn finish(&mut self, ended: Ended<K>) {
         let Ended { key, outcome, duration } = ended;
+        let outcome = self.contain(&key, outcome);
         let rest = self.restless.observe(&key, &outcome);
         self.tell(&key, &outcome, rest);
         let now = Instant::now();
@@ -155,6 +186,29 @@ impl<K: Key> Driver<K> {
                 status.restless_count = self.restless.keys().count();
             }
         });
+    }
+
+    /// Quarantines the key of a round that panicked, and releases that of one that did not.
+    fn contain(&mut self, key: &K, outcome: Result<Outcome, String>) -> Outcome {
+        let reconciler = self.row.name;
+        let outcome = match outcome {
+            Ok(outcome) => {
+                if !self.quarantine.release(key) {
+                    return outcome;
+                }
+                info!(reconciler, %key, "a key is no longer quarantined");
+                outcome
+            }
+            Err(panic) => {
+                if self.quarantine.retry_at(key).is_none() {
+                    error!(reconciler, %key, panic, "a planner panicked; its key is quarantined and will be retried");
+                }
+                let delay = self.quarantine.add(key, &panic, Instant::now());
+                Outcome::acted(0, "quarantined after a panic").wake_in(delay)
+            }
+        };
+        self.status.send_modify(|status| self.quarantine.report(status));
+        outcome
     }
 
     fn tell(&self, key: &K, outcome: &Outcome, rest: Rest) {

@@ -28,6 +28,10 @@ pub struct Status {
     pub restless: Vec<String>,
     /// How many keys are restless.
     pub restless_count: usize,
+    /// The keys whose last round panicked, with the panic message; the first 20 of them.
+    pub quarantined: BTreeMap<String, String>,
+    /// How many keys are quarantined.
+    pub quarantined_count: usize,
 }
 
 /// One round.

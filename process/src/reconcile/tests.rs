@@ -246,12 +246,37 @@ async fn the_cancellation_drops_rounds_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_round_that_panics_ends_the_process() {
-    let _logged = capture();
+async fn a_key_that_panics_is_quarantined_until_a_retry_succeeds() {
+    let logged = capture();
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
-    let row = diary.row(Duration::ZERO, |key| panic!("no such service: {key}"));
+    let repaired_at = Instant::now() + Duration::from_secs(5);
+    let row = diary.row(Duration::ZERO, move |key| {
+        assert!(key == "good" || Instant::now() >= repaired_at, "no such service: {key}");
+        quiet(key)
+    });
     let handle = row.start(&shutdown);
-    handle.poke("a");
-    shutdown.token().cancelled().await;
-    assert!(shutdown.failed());
+    handle.poke("bad");
+    pass(500).await;
+    handle.poke("bad");
+    handle.poke("good");
+    pass(4_000).await;
+    assert_eq!(diary.take(), [(0, "bad"), (500, "good"), (1_000, "bad"), (3_000, "bad")]);
+    let status = handle.status().borrow().clone();
+    assert_eq!((status.quarantined_count, status.quarantined["bad"].as_str()), (1, "no such service: bad"));
+    assert_eq!(logged.lines().iter().filter(|line| line.contains("a planner panicked")).count(), 1);
+    pass(20_000).await;
+    assert_eq!(diary.take(), [(7_000, "bad")]);
+    assert!(handle.status().borrow().quarantined.is_empty());
+    assert!(!shutdown.failed());
+    shutdown.drain(PATIENCE).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_before_the_future_exists_is_contained_too() {
+    let (_logged, shutdown) = (capture(), Shutdown::new());
+    let act = |_| -> std::future::Ready<Outcome> { panic!("at once") };
+    let handle = Row::new("test", RESYNC, || vec!["a"], act).start(&shutdown);
+    pass(500).await;
+    assert_eq!(handle.status().borrow().quarantined["a"], "at once");
+    assert!(!shutdown.failed());
 }
