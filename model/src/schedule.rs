@@ -11,6 +11,8 @@ use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 
 use crate::time::Timestamp;
 
+mod dialect;
+
 /// When something happens.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -104,7 +106,7 @@ impl Schedule {
                 .year(Year::Disallowed)
                 .fixed_time_rule(FixedTimeRule::NoWildcard)
                 .build();
-            Times::Cron(Box::new(parser.parse(fields).map_err(|error| wrong(error.to_string()))?))
+            Times::Cron(Box::new(dialect::parse(&parser, fields).map_err(wrong)?))
         } else if let Some(time) = inside("at") {
             let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M");
             Times::At(parsed.map_err(|_| Mistake::At(time.to_owned()))?)
@@ -132,7 +134,9 @@ impl Schedule {
                 // What a clock skips is an hour later, which is where it goes on.
                 let local = self.zone.from_local_datetime(time).earliest();
                 let local = local.or_else(|| {
-                    self.zone.from_local_datetime(&(*time + chrono::TimeDelta::hours(1))).earliest()
+                    self.zone
+                        .from_local_datetime(&time.checked_add_signed(chrono::TimeDelta::hours(1))?)
+                        .earliest()
                 })?;
                 Some(Timestamp::from_unix_ms(local.timestamp_millis())).filter(|at| *at > after)
             }
@@ -155,7 +159,7 @@ fn cron(fields: &str) -> Result<Times, Mistake> {
         .sloppy_ranges(true)
         .fixed_time_rule(FixedTimeRule::NoWildcard)
         .build();
-    parser.parse(&text).map(|cron| Times::Cron(Box::new(cron))).map_err(|error| wrong(error.to_string()))
+    dialect::parse(&parser, &text).map(|cron| Times::Cron(Box::new(cron))).map_err(wrong)
 }
 
 /// `5 minutes`. One is a minute, more are minutes.
@@ -197,6 +201,17 @@ mod tests {
             ("cron(0 9 ? * 2 *)", "", "2027-01-01T00:00:00Z", "2027-01-04T09:00:00Z"),
             ("cron(0 9 ? * MON-FRI *)", "", "2027-01-01T10:00:00Z", "2027-01-04T09:00:00Z"),
             ("cron(0 9 L * ? *)", "", "2027-02-01T00:00:00Z", "2027-02-28T09:00:00Z"),
+            ("cron(0/30 22-3 ? * MON-FRI *)", "", "2027-01-04T23:30:00Z", "2027-01-05T00:00:00Z"),
+            ("cron(0/30 22-3 ? * MON-FRI *)", "", "2027-01-05T03:30:00Z", "2027-01-05T22:00:00Z"),
+            ("cron(0 21-4/2 * * ? *)", "", "2027-01-04T23:00:00Z", "2027-01-05T01:00:00Z"),
+            ("cron(30,58-1 9 * * ? *)", "", "2027-01-04T09:01:00Z", "2027-01-04T09:30:00Z"),
+            ("cron(0 0 30-2 * ? *)", "", "2027-02-02T00:00:00Z", "2027-03-01T00:00:00Z"),
+            ("cron(0 0 1 NOV-FEB ? *)", "", "2027-01-02T00:00:00Z", "2027-02-01T00:00:00Z"),
+            ("cron(0 0 1 nov-2 ? *)", "", "2027-02-02T00:00:00Z", "2027-11-01T00:00:00Z"),
+            ("cron(0 9 ? * FRI-MON *)", "", "2027-01-04T10:00:00Z", "2027-01-08T09:00:00Z"),
+            ("cron(0 1 ? * L *)", "", "2027-01-03T00:00:00Z", "2027-01-09T01:00:00Z"),
+            ("cron(0 1 ? * 6L *)", "", "2027-01-03T00:00:00Z", "2027-01-29T01:00:00Z"),
+            ("cron(0 0 1 1 ? 2030/5)", "", "2030-01-03T00:00:00Z", "2035-01-01T00:00:00Z"),
             ("rate(1 minute)", "", "2027-01-05T00:00:30Z", "2027-01-05T00:01:00Z"),
             ("rate(2 hours)", "", "2027-01-05T02:00:00Z", "2027-01-05T04:00:00Z"),
         ];
@@ -215,6 +230,8 @@ mod tests {
             ("every day", "", "is no schedule"),
             ("cron(0 6 * * ?)", "", "it has 5"),
             ("cron(99 6 * * ? *)", "", "is no cron expression"),
+            ("cron(0 25-3 * * ? *)", "", "is no cron expression"),
+            ("cron(0 22-3/0 * * ? *)", "", "is no cron expression"),
             ("rate(1 minutes)", "", "is no rate"),
             ("rate(5 minute)", "", "is no rate"),
             ("rate(0 minutes)", "", "is no rate"),
@@ -224,6 +241,21 @@ mod tests {
         for (text, zone, expected) in rows {
             let mistake = Schedule::parse(text, zone).unwrap_err().to_string();
             assert!(mistake.contains(expected), "{text}: {mistake}");
+        }
+    }
+
+    #[test]
+    fn ranges_of_mute_rules_wrap_too() {
+        let schedule = Schedule::parse_mute("cron(0 22-3 * * FRI-MON)", "").unwrap();
+        let next = schedule.next(time("2027-01-04T23:00:00Z"), Timestamp::default());
+        assert_eq!(next, Some(time("2027-01-08T00:00:00Z")));
+    }
+
+    #[test]
+    fn a_time_that_never_comes_has_no_next_occurrence() {
+        for text in ["cron(0 0 30 2 ? *)", "cron(0 0 1 1 ? 2200)", "at(+262142-12-31T23:59:59)"] {
+            let schedule = Schedule::parse(text, "America/New_York").unwrap();
+            assert_eq!(schedule.next(time("2027-01-01T00:00:00Z"), Timestamp::default()), None, "{text}");
         }
     }
 }
