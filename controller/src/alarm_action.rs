@@ -116,11 +116,12 @@ impl Post {
 /// What is to be told in a region.
 fn posts(view: &State, now: Timestamp) -> Vec<Post> {
     let mut posts = Vec::new();
+    let muted = std::cell::LazyCell::new(|| view.cloudwatch().muted(now));
     for alarm in view.cloudwatch().alarms().filter(|alarm| alarm.is_enabled) {
         let Some(since) = alarm.standing.since else { continue };
         let mut urls = alarm.open_actions().filter(|action| is_url(action)).peekable();
         let is_quiet = || {
-            view.cloudwatch().muted_by(&alarm.name, now).is_some()
+            muted.contains_key(alarm.name.as_str())
                 || view.cloudwatch().suppressed_by(alarm, view.scope(), now).is_some()
         };
         if urls.peek().is_none() || is_quiet() {

@@ -1,7 +1,7 @@
 //! The API: what is served, and the layers before it.
 //!
 //! ```text
-//! request ► edge (id, count) ► load (bound) ► authenticate ► usage (bound a key) ► authorise ► region ► trace ► handler
+//! request ► edge (id, count) ► load (bound) ► authenticate ► usage (bound a key) ► authorise ► region ► trace ► lengths ► handler
 //!   handler: linearized view ► model::validate ► propose ► view at that revision ► render
 //! ```
 //!
@@ -96,6 +96,7 @@ mod express_gateway_service;
 mod gateway;
 mod iam;
 mod identity;
+pub mod lengths;
 mod load;
 mod log;
 mod metrics;
@@ -270,6 +271,7 @@ impl Api {
         let routes = routes.add_service(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
         let router = routes
             .into_axum_router()
+            .layer(lengths::layer())
             .layer(from_fn(trace::trace))
             .layer(from_fn_with_state(self.regions.clone(), region::choose))
             .layer(from_fn(auth::authorise))

@@ -14,6 +14,7 @@ mod budget;
 mod conduit;
 pub mod config;
 mod console;
+pub mod document;
 pub mod feed;
 pub mod leader;
 pub mod limits;

@@ -6,6 +6,26 @@ use std::time::Duration;
 /// have 64 KiB, so this leaves room for the largest batch that the API takes.
 pub const REQUEST_BYTES: usize = 4 << 20;
 
+/// Structures in one request; beyond it the request is rejected before it is decoded, because an empty structure takes a
+/// byte on the wire and up to a kilobyte in memory. The largest PutMetricData has 33,000.
+pub const REQUEST_STRUCTURES: usize = 50_000;
+
+/// Values of any kind in one request, likewise. The largest PutMetricData has about 470,000, counting member names.
+pub const REQUEST_VALUES: usize = 500_000;
+
+/// Nested messages in one request; beyond it the request is rejected. Protobuf libraries decode 100, and what is stored
+/// must still decode inside log entries and responses.
+pub const REQUEST_DEPTH: usize = 80;
+
+/// Bytes of an AppSpec file; a larger one is rejected.
+pub const APP_SPEC_BYTES: usize = 64 << 10;
+
+/// GetMetricData calls that a controller evaluates at a time; others wait.
+pub const METRIC_READS: usize = 4;
+
+/// Bytes of one remote write request when every sample carries its labels; a larger one is rejected.
+pub const REMOTE_WRITE_BYTES: usize = 32 << 20;
+
 /// Bytes that the requests of AWS clients may have together until they are answered; beyond it ThrottlingException.
 pub const BODIES_BYTES: usize = 128 << 20;
 
@@ -254,8 +274,14 @@ pub const ARCHIVE_COPIES: usize = 64;
 /// Proxies that have their session with one controller.
 pub const PROXIES: usize = 5_000;
 
-/// Metrics that a controller keeps, some kilobytes each in memory; others are left out, and who sends them is told.
+/// Built-in metrics that a controller keeps, some kilobytes each in memory; new ones beyond it are dropped, with a warning.
 pub const METRICS: usize = 50_000;
+/// Custom metrics, which have their own quota; new ones beyond it are rejected.
+pub const CUSTOM_METRICS: usize = 60_000;
+/// Custom metrics of one namespace, likewise, so that one application leaves room for the others.
+pub const METRICS_PER_NAMESPACE: usize = 50_000;
+/// A metric counts against these quotas once more for each this many bytes of its name and dimensions.
+pub const METRIC_KEY_BYTES: usize = 1_024;
 /// Metrics of one answer to a controller that copies them.
 pub const COPIED_METRICS: usize = 500;
 

@@ -27,6 +27,7 @@ mod journal;
 mod key;
 pub mod observe;
 mod points;
+mod quota;
 mod tally;
 mod upkeep;
 
@@ -37,6 +38,7 @@ use block::Block;
 use chunk::MINUTES;
 use journal::{Journal, Record};
 use key::Key;
+use quota::Quotas;
 
 use crate::limits::METRICS;
 
@@ -62,12 +64,14 @@ struct Head {
     recent: BTreeMap<Key, BTreeMap<u32, Stats>>,
     /// Every metric of the last days, and its last minute.
     known: BTreeMap<Key, u32>,
+    /// What `known` uses of each quota.
+    quotas: Quotas,
     /// The oldest block that was damaged: what is lacking since then is asked for again.
     damaged: Option<u32>,
     /// What is not in the journal yet.
     unwritten: Vec<Record>,
-    /// The minute in which it was last tried to make room.
-    looked_for_room: u32,
+    /// The minute in which it was last tried to make room, for custom and for built-in metrics.
+    looked_for_room: [u32; 2],
 }
 
 /// How samples go together with those of the same minute.
@@ -107,6 +111,7 @@ impl MetricStore {
                 None
             }
         });
+        head.quotas = Quotas::of(head.known.keys());
         Self(Arc::new(Inner { folder, head: Mutex::new(head), journal: Mutex::new(journal) }))
     }
 
@@ -125,6 +130,9 @@ impl MetricStore {
     /// The minutes of a metric from one until before another.
     fn minutes(&self, key: &Key, from: u32, until: u32) -> BTreeMap<u32, Stats> {
         let mut found = BTreeMap::new();
+        if from >= until {
+            return found;
+        }
         if let Some(folder) = &self.0.folder {
             let blocks = upkeep::blocks(folder).unwrap_or_default();
             for (number, path) in blocks.range(from / MINUTES..=until / MINUTES) {
@@ -170,23 +178,35 @@ impl Head {
     /// Whether one more metric can be kept. Tasks come and go: theirs leave room for those that last, and who ended long ago leaves
     /// it to who runs.
     fn has_room(&mut self, key: &Key, minute: u32) -> bool {
-        let room = if key.is_of_task() { METRICS / 2 } else { METRICS };
-        if self.known.len() < room {
+        let excess = self.quotas.excess(key);
+        if excess == 0 {
             return true;
         }
         // All are looked through for it: once a minute will do.
-        if self.looked_for_room == minute {
+        let looked = &mut self.looked_for_room[usize::from(key.is_built_in())];
+        if *looked >= minute {
             return false;
         }
-        self.looked_for_room = minute;
-        let ended = self.known.iter().filter(|(key, _)| key.is_of_task() && !self.recent.contains_key(key));
+        *looked = minute;
+        let ended = self.known.iter().filter(|(other, _)| {
+            other.is_of_task() && other.is_built_in() == key.is_built_in() && !self.recent.contains_key(other)
+        });
         let mut ended: Vec<(u32, Key)> = ended.map(|(key, last)| (*last, key.clone())).collect();
         ended.sort_unstable_by_key(|(last, _)| *last);
-        let surplus = self.known.len() - room + METRICS / 10;
-        for (_, key) in ended.iter().take(surplus) {
+        for (_, key) in ended.iter().take(excess + METRICS / 10) {
             self.known.remove(key);
         }
-        self.known.len() < room
+        self.quotas = Quotas::of(self.known.keys());
+        self.quotas.excess(key) == 0
+    }
+
+    /// Forgets the metrics that have had no sample since `oldest`.
+    fn expire(&mut self, oldest: u32) {
+        let before = self.known.len();
+        self.known.retain(|_, last| *last >= oldest);
+        if self.known.len() < before {
+            self.quotas = Quotas::of(self.known.keys());
+        }
     }
 
     /// What is known of the minute then. A key is copied only when it is new: there are far more minutes than metrics.
@@ -195,6 +215,7 @@ impl Head {
             *last = (*last).max(minute);
         } else {
             self.known.insert(key.clone(), minute);
+            self.quotas.add(key);
         }
         let Some(minutes) = self.recent.get_mut(key) else {
             self.recent.insert(key.clone(), BTreeMap::from([(minute, stats)]));

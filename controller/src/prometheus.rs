@@ -55,6 +55,9 @@ pub(crate) enum Unreadable {
     TooLarge(usize),
 }
 
+/// The CloudWatch namespace of samples that arrive by remote write.
+pub(crate) const NAMESPACE: &str = "Prometheus";
+
 /// The label with the name of the metric.
 pub(crate) const NAME: &str = "__name__";
 

@@ -16,10 +16,14 @@ use crate::state::State;
 use crate::time::Timestamp;
 use crate::wire::Wire;
 
+pub mod budget;
+mod composite;
 pub mod evaluate;
 pub mod math;
 pub mod metric;
 pub mod mute;
+mod order;
+pub mod page;
 pub mod query;
 pub mod rule;
 pub mod search;

@@ -3,14 +3,20 @@
 use std::time::Duration;
 
 use crate::arn::Scope;
-use crate::cloudwatch::math::Expression;
+use crate::attribute::expression::Expression as Placement;
 use crate::cloudwatch::mute::length;
 use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::search::Search;
 use crate::command::Envelope;
+use crate::iam::trust::is_policy;
+use crate::log::pattern::Pattern;
 use crate::schedule::Schedule;
 use crate::time::Timestamp;
 use crate::validate::codedeploy::is_app_spec;
+
+mod queries;
+
+pub use queries::queries;
 
 /// Any text, as each of them: it is read or refused, and what was read can be used. Gives how many could read it.
 pub fn text(text: &str) -> usize {
@@ -33,8 +39,21 @@ pub fn text(text: &str) -> usize {
         assert!(rule.alarms().into_iter().all(named), "{text:?}");
     }
     let search = Search::parse(text);
-    let expression = Expression::parse(text);
-    let read = [schedule.is_ok(), rule.is_ok(), search.is_ok(), expression.is_ok(), is_app_spec(text)];
+    let placement = Placement::parse(text).inspect(|placement| assert_eq!(*placement, placement.clone()));
+    // Nearly every text is a filter pattern, so it does not count as read.
+    if let Ok(pattern) = Pattern::parse(text) {
+        pattern.matches(text);
+        pattern.matches(r#"{"a": [{"b": 1}, "two words"]}"#);
+    }
+    let read = [
+        schedule.is_ok(),
+        rule.is_ok(),
+        search.is_ok(),
+        queries(text),
+        placement.is_ok(),
+        is_policy(text),
+        is_app_spec(text),
+    ];
     read.into_iter().filter(|is| *is).count()
 }
 
@@ -52,7 +71,10 @@ mod tests {
     use crate::command::{Command, Envelope};
     use crate::fixture::{Dice, START, cluster};
 
-    const TEXTS: [&str; 9] = [
+    const TEXTS: [&str; 12] = [
+        "cron(50-10/5 22-3 ? NOV-FEB L *)",
+        "not (attribute:rack =~ a.* or task:group in [a, 'b']) and runningTasksCount < 3",
+        "e1 * 2;SORT(SLICE([m1, e2], 0, 2), AVG, DESC);FILL(RATE(m2), LINEAR)",
         r#"{"Resources":[{"web":{"Type":"AWS::ECS::Service","Properties":{"TaskDefinition":"web:2","LoadBalancerInfo":{"ContainerName":"web","ContainerPort":80}}}}],"Hooks":[{"AfterInstall":"https://a.example"}]}"#,
         "cron(0/15 8-18 ? * MON-FRI 2026-2030)",
         "cron(0 0 L 2 ? *)",
@@ -101,6 +123,39 @@ mod tests {
             let mut damaged = whole.clone();
             damaged[at] ^= 1 << dice.below(8);
             super::entry(&damaged);
+        }
+    }
+
+    /// Runs on the 2 MiB stack of a test thread, which is also what the controller's threads have.
+    #[test]
+    fn no_depth_or_length_overflows_the_stack() {
+        // prefix, repeated before, middle, repeated after, suffix
+        let shapes = [
+            ("", "m1+", "m1", "", ""),
+            ("", "1^", "1", "", ""),
+            ("", "-", "m1", "", ""),
+            ("", "1||1&&1<1+1*1^ABS(", "m1", ")", ""),
+            ("", "[", "m1", "]", ""),
+            ("", "AVG(FILL(m1,", "0", "))", ""),
+            ("", "METRIC_COUNT(SLICE(m1,", "0", ",1))", ""),
+            ("SEARCH('", "NOT a ", "b", "", "','Sum',60)"),
+            ("", "TRUE AND ", "ALARM(a)", "", ""),
+            ("", "NOT (FALSE OR ", "TRUE", ")", ""),
+            ("", "!(", "task:group exists", ")", ""),
+            ("", "task:group exists or ", "task:group exists", "", ""),
+            ("task:group =~ ", "(", "a", ")", ""),
+            ("task:group =~ a", "{2}", "", "", ""),
+            ("task:group =~ a", "+", "", "", ""),
+            ("%", "(", "a", ")*", "%"),
+            ("{", "(", "$.a=1", ")", "}"),
+            ("{$", "[*]", "=1", "", "}"),
+            ("", r#"{"Statement":"#, "1", "}", ""),
+            ("cron(", "1-0,", "1", "", " * * * ? *)"),
+        ];
+        for (prefix, before, middle, after, suffix) in shapes {
+            for count in [15, 31, 60, 120, 245, 1_000, 2_700, 30_000] {
+                super::text(&[prefix, &before.repeat(count), middle, &after.repeat(count), suffix].concat());
+            }
         }
     }
 }

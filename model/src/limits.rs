@@ -191,6 +191,9 @@ pub const TARGETS_PER_GROUP: usize = 1_000;
 
 /// What a regular expression of a rule may take once it is compiled; a larger one is refused. Proxies have the same bound.
 pub const EXPRESSION_BYTES: usize = 1 << 20;
+/// Nested groups and repetitions of any regular expression; a deeper one is rejected. The compiler recurses, and with the
+/// library's default of 250 it overflows the stack of an unoptimised build.
+pub const REGEX_DEPTH: u32 = 64;
 
 /// Certificates of a region; one more is refused. Source: ACM quotas.
 pub const CERTIFICATES: usize = 2_500;
@@ -226,6 +229,12 @@ pub const STEPS_PER_POLICY: usize = 20;
 
 /// Alarms of a region; one more is refused. Source: CloudWatch quotas, which can be raised.
 pub const ALARMS: usize = 5_000;
+/// Metrics and expressions that are evaluated together; more are rejected. Source: CloudWatch API, `GetMetricData`.
+pub const METRIC_QUERIES: usize = 500;
+/// Data points that one page of GetMetricData may compute, about 100 MiB. Beyond it the page covers a shorter time range.
+pub const POINTS_PER_REQUEST: usize = 4_000_000;
+/// Data points that one evaluation of an alarm or a scaling policy may compute; beyond it there is no result.
+pub const POINTS_PER_EVALUATION: usize = 1_000_000;
 /// Rules of a region that mute alarms; one more is refused.
 pub const MUTE_RULES: usize = 500;
 /// Applications of CodeDeploy in a region; one more is refused.

@@ -10,6 +10,7 @@ use berth_model::state::{State, View};
 use berth_model::time::Timestamp;
 use berth_model::validate::{Accepted, Admission, Decided};
 use berth_process::telemetry;
+use tokio::sync::Semaphore;
 use tonic::{Extensions, Request, Response, Status};
 use tracing::{Span, debug};
 
@@ -19,7 +20,7 @@ use super::error::{Error, Unauthenticated};
 use super::identity::Providers;
 use super::load::Load;
 use super::{Basis, Parts, ProposeError};
-use crate::limits::{CATCH_UP, RACES_PER_CALL, RACES_PER_REGISTRATION};
+use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
 use crate::region::Chosen;
 
 mod cluster_name;
@@ -39,6 +40,8 @@ pub(super) struct Shared {
     pub(super) sessions: Sessions,
     /// Who vouches for those who have no key.
     pub(super) providers: Providers,
+    /// Limits concurrent GetMetricData calls.
+    pub(super) metric_reads: Arc<Semaphore>,
 }
 
 /// Who calls, and in which region; `None` is the deployment's own.
@@ -81,7 +84,14 @@ impl Handlers {
     /// Handlers over these parts.
     pub(super) fn new(parts: Parts, load: Load, authenticator: Arc<Authenticator>) -> Self {
         let providers = Providers::new(parts.web.clone());
-        Self(Arc::new(Shared { parts, load, authenticator, sessions: Sessions::default(), providers }))
+        Self(Arc::new(Shared {
+            parts,
+            load,
+            authenticator,
+            sessions: Sessions::default(),
+            providers,
+            metric_reads: Arc::new(Semaphore::new(METRIC_READS)),
+        }))
     }
 
     /// What they share.

@@ -1,7 +1,9 @@
 //! Metrics and alarms, as CloudWatch has them: the handlers.
 
+use std::sync::Arc;
+
 use berth_model::cloudwatch::metric::Source;
-use berth_model::error::ApiError;
+use berth_model::error::{ApiError, Exception};
 use berth_model::state::State;
 use berth_model::time::Timestamp;
 use berth_model::validate::cloudwatch::samples::{self, Datum};
@@ -13,7 +15,8 @@ use berth_proto::peer::v1 as peer;
 use tonic::{Request, Response, Status};
 
 use super::call::{Answer, Handlers, InCluster};
-use super::error::{Error, IntoStatus as _, throttled};
+use super::error::{Error, IntoStatus as _};
+use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
 // === impl Handlers ===
 
@@ -22,7 +25,7 @@ impl Handlers {
     async fn measured<Q: InCluster + Clone + 'static, A: Send + 'static>(
         &self,
         request: Request<Q>,
-        answer: fn(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError>,
+        answer: impl FnOnce(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError> + Send + 'static,
     ) -> Answer<A> {
         let now = self.shared().now();
         let (request, view) =
@@ -42,15 +45,21 @@ impl Metrics for Handlers {
         let now = self.shared().now();
         let checked = self
             .read(request, |request, view| Ok((view.scope().region.clone(), samples::put(request, now)?)));
-        let (region, samples) = checked.await?.into_inner();
+        let (region, (samples, invalid)) = checked.await?.into_inner();
         let points = samples.into_iter().map(|datum| point(&region, datum)).collect();
         let left_out =
             self.shared().parts.metrics.put(peer::StoreMetricsRequest { points, is_whole: false }).await;
         if left_out > 0 {
-            tracing::debug!(left_out, "there are as many metrics as there may be: new ones are not kept");
-            return Err(throttled());
+            let message = format!(
+                "{left_out} data points of new metrics were not stored: the limit is {METRICS_PER_NAMESPACE} custom metrics in a \
+                 namespace and {CUSTOM_METRICS} in total. Each combination of dimensions is a metric. The other data points were stored."
+            );
+            return Err(ApiError::new(Exception::AlarmLimitExceeded, message).into_status());
         }
-        Ok(Response::new(pb::PutMetricDataResponse {}))
+        match invalid {
+            Some(error) => Err(error.into_status()),
+            None => Ok(Response::new(pb::PutMetricDataResponse {})),
+        }
     }
 
     async fn list_metrics(
@@ -68,7 +77,13 @@ impl Metrics for Handlers {
         &self,
         request: Request<pb::GetMetricDataRequest>,
     ) -> Answer<pb::GetMetricDataResponse> {
-        self.measured(request, |request, _, source, now| read::figures(request, source, now)).await
+        let permit = Arc::clone(&self.shared().metric_reads).acquire_owned().await;
+        let answer = self.measured(request, move |request, _, source, now| {
+            // Held until the evaluation ends, even if the client has left.
+            let _permit = permit;
+            read::figures(request, source, now)
+        });
+        answer.await
     }
 
     async fn get_metric_statistics(

@@ -1,5 +1,6 @@
 //! Deployments as CodeDeploy has them: the handlers.
 
+use berth_model::error::{ApiError, Exception};
 use berth_model::validate::codedeploy::{self as validate, deployment};
 use berth_proto::codedeploy::v1 as pb;
 use pb::deployment_groups_server::DeploymentGroups;
@@ -7,6 +8,9 @@ use pb::deployments_server::Deployments;
 use tonic::Request;
 
 use super::call::{Answer, Handlers};
+use super::error::Error;
+use crate::document;
+use crate::limits::APP_SPEC_BYTES;
 
 impl DeploymentGroups for Handlers {
     async fn create_application(
@@ -137,7 +141,12 @@ impl Deployments for Handlers {
     ) -> Answer<pb::CreateDeploymentResponse> {
         if let Some(revision) = &mut request.get_mut().revision {
             let contents = [&mut revision.app_spec_content, &mut revision.string];
-            contents.into_iter().flatten().filter_map(|given| given.content.as_mut()).for_each(as_json);
+            contents
+                .into_iter()
+                .flatten()
+                .filter_map(|given| given.content.as_mut())
+                .try_for_each(as_json)
+                .map_err(Error::from)?;
         }
         let answer = |id, _: &_| Ok(pb::CreateDeploymentResponse { deployment_id: Some(id) });
         self.change(request, deployment::create, answer).await
@@ -185,12 +194,19 @@ impl Deployments for Handlers {
     }
 }
 
-/// YAML as JSON. What is neither stays, and is refused as what it is.
-fn as_json(text: &mut String) {
-    if serde_json::from_str::<serde_json::Value>(text).is_err()
-        && let Ok(document) = serde_yaml_ng::from_str::<serde_json::Value>(text)
-        && document.is_object()
-    {
-        *text = document.to_string();
+/// Converts an AppSpec file from YAML to JSON. Both forms are limited in size, because aliases expand.
+fn as_json(text: &mut String) -> Result<(), ApiError> {
+    let invalid = |cause: String| {
+        ApiError::new(Exception::InvalidRevision, format!("The AppSpec file is not valid: {cause}."))
+    };
+    if text.len() <= APP_SPEC_BYTES && document::json(text.as_bytes()).is_err() {
+        let document = document::yaml(text).map_err(|error| invalid(error.to_string()))?;
+        if document.is_object() {
+            *text = document.to_string();
+        }
     }
+    if text.len() > APP_SPEC_BYTES {
+        return Err(invalid(format!("it has more than {APP_SPEC_BYTES} bytes")));
+    }
+    Ok(())
 }

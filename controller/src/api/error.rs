@@ -35,6 +35,8 @@ pub(crate) const UNKNOWN_OPERATION: &str = "UnknownOperationException";
 pub(crate) const SERIALIZATION: &str = "SerializationException";
 pub(crate) const TOO_LARGE: &str = "RequestEntityTooLargeException";
 pub(crate) const INVALID_PARAMETER: &str = Exception::InvalidParameter.name();
+pub(crate) const INVALID_METRIC: &str = Exception::InvalidParameterValue.name();
+pub(crate) const METRIC_LIMIT: &str = Exception::AlarmLimitExceeded.name();
 pub(crate) const THROTTLING: &str = Exception::Throttling.name();
 
 /// What a caller is told when nobody can say whether the request was carried out.

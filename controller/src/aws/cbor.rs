@@ -9,6 +9,7 @@ use super::fault::Fault;
 use super::json::{self, Mistake};
 use super::schema::{Index, Many, Member, Schema, Shape};
 use super::target::{self, Service};
+use crate::document::Size;
 
 /// The content type.
 pub(super) const KIND: &str = "application/cbor";
@@ -32,8 +33,12 @@ pub(super) fn read(message: Index, body: &[u8]) -> Result<Vec<u8>, Mistake> {
     if body.is_empty() {
         return Ok(Vec::new());
     }
-    let read = ciborium::de::from_reader_with_recursion_limit(body, DEPTH);
-    let document: Cbor = read.map_err(|error| Mistake::Malformed(format!("This is no CBOR: {error}")))?;
+    let malformed = |error| match error {
+        ciborium::de::Error::Semantic(_, cause) => Mistake::Malformed(cause),
+        error => Mistake::Malformed(format!("The request is not valid CBOR: {error}")),
+    };
+    let _: Size = ciborium::de::from_reader_with_recursion_limit(body, DEPTH).map_err(malformed)?;
+    let document: Cbor = ciborium::de::from_reader_with_recursion_limit(body, DEPTH).map_err(malformed)?;
     json::read_value(message, &to_json(document)?)
 }
 
@@ -170,5 +175,15 @@ mod tests {
             operation("/service/GraniteServiceVersion20100801/operation/ListMetrics").unwrap();
         assert_eq!((service.signing_name, &*name), ("monitoring", "ListMetrics"));
         assert!(operation("/service/Other/operation/ListMetrics").is_none());
+    }
+
+    #[test]
+    fn wide_and_deep_documents_are_rejected_before_they_are_built() {
+        for (item, cause) in [(0xa0, "50000 structures"), (0x81, "RecursionLimit"), (0xc1, "RecursionLimit")]
+        {
+            let body = [b"\xa1\x6aMetricData\x9f".to_vec(), vec![item; 1_000_000], vec![0xff]].concat();
+            let error = read(index("berth.cloudwatch.v1.PutMetricDataRequest"), &body).unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+        }
     }
 }

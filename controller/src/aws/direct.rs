@@ -64,7 +64,7 @@ pub(crate) async fn call(
 }
 
 fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {
-    let document = serde_json::from_slice(document).map_err(|error| Fault::malformed(error.to_string()))?;
+    let document = crate::document::json(document).map_err(|error| Fault::malformed(error.to_string()))?;
     Ok(match document {
         serde_json::Value::Array(requests) => requests,
         request => vec![request],

@@ -8,6 +8,7 @@ use form_urlencoded::parse;
 use serde_json::{Map, Value};
 
 use super::schema::{Index, Many, Member, Message, Schema, Shape};
+use crate::document::{Size, TooLarge};
 
 /// No name of what is served has more.
 const PARTS: usize = 10;
@@ -28,18 +29,26 @@ enum Part {
 }
 
 /// The document, and a name that the message does not know.
-pub(super) fn document(message: Index, form: &[u8]) -> (Value, Option<String>) {
+pub(super) fn document(message: Index, form: &[u8]) -> Result<(Value, Option<String>), TooLarge> {
+    let mut size = Size::default();
     let (mut root, mut unknown) = (Node::default(), None);
     for (name, text) in parse(form).filter(|(name, _)| !HEAD.contains(&&**name)) {
         if name.split('.').count() > PARTS {
             unknown = Some(name.into_owned());
             continue;
         }
-        let place = name.split('.').fold(&mut root, |node, part| node.parts.entry(part.into()).or_default());
+        size.add_value()?;
+        let mut place = &mut root;
+        for part in name.split('.') {
+            if place.parts.is_empty() {
+                size.add_structure()?;
+            }
+            place = place.parts.entry(part.into()).or_default();
+        }
         place.text = Some(text.into_owned());
     }
     let document = root.object(Schema::get().at(message), &mut unknown);
-    (document, unknown)
+    Ok((document, unknown))
 }
 
 // === impl Part ===
@@ -110,7 +119,7 @@ mod tests {
     use super::*;
 
     fn of(name: &str, form: &str) -> (Value, Option<String>) {
-        document(Schema::get().message(name).expect("a message of the schema"), form.as_bytes())
+        document(Schema::get().message(name).expect("a message of the schema"), form.as_bytes()).unwrap()
     }
 
     #[test]
@@ -133,5 +142,13 @@ mod tests {
         {
             assert_eq!(of("berth.ec2.v1.DescribeVpcsRequest", form).1.as_deref(), Some(expected));
         }
+    }
+
+    #[test]
+    fn a_form_with_too_many_structures_is_rejected() {
+        let names: Vec<String> = (0..6_000).map(|first| format!("{first}.a.a.a.a.a.a.a.a.a")).collect();
+        let message = Schema::get().message("berth.ec2.v1.DescribeVpcsRequest").unwrap();
+        let error = document(message, names.join("&").as_bytes()).unwrap_err();
+        assert_eq!(error.to_string(), "The request has more than 50000 structures");
     }
 }

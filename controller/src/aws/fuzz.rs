@@ -29,7 +29,7 @@ pub fn form(place: u16, form: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
     let index = Schema::get().message(name).expect("a message of the schema");
-    let (document, unknown) = super::form::document(index, form);
+    let Ok((document, unknown)) = super::form::document(index, form) else { return false };
     read(index, document.to_string().as_bytes()).is_ok() && unknown.is_none()
 }
 

@@ -95,11 +95,11 @@ pub(super) fn is_trial(dialect: Dialect, form: &[u8]) -> bool {
 
 /// The message in a form. Some services refuse a member that they do not know, and the others pass over it.
 pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, Mistake> {
-    match form::document(operation.input, form) {
+    match form::document(operation.input, form).map_err(|error| Mistake::Malformed(error.to_string()))? {
         (_, Some(name)) if operation.is_strict => {
             Err(Mistake::Constraint(format!("The parameter {name} is not recognized")))
         }
-        (document, _) => json::read(operation.input, document.to_string().as_bytes()),
+        (document, _) => json::read_value(operation.input, &document),
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a Prometheus sends by remote write: each sample goes where PutMetricData takes it, in the namespace `Prometheus`.
 //!
-//! It signs as others do, or gives the access key as a user with a password.
+//! It signs as others do, or gives the access key as a user with a password. A sender drops a batch that gets 400, so the
+//! valid samples are stored first, and the response reports the first invalid one.
 
 use std::sync::Arc;
 
@@ -21,13 +22,18 @@ use super::{Endpoint, body, call, not_held, target};
 use crate::api::auth::Principal;
 use crate::api::edge::RequestId;
 use crate::api::error;
-use crate::limits::REQUEST_BYTES;
-use crate::prometheus::{NAME, Series, WriteRequest};
+use crate::limits::{REMOTE_WRITE_BYTES, REQUEST_BYTES};
+use crate::prometheus::{NAME, NAMESPACE, Series, WriteRequest};
 use crate::region::Chosen;
 
 /// Where Prometheus expects it.
 pub(super) const PATH: &str = "/api/v1/write";
-const NAMESPACE: &str = "Prometheus";
+/// Source: CloudWatch API, `Dimensions`, `MetricName`, `DimensionName` and `DimensionValue`.
+const LABELS: usize = 30;
+const NAME_LENGTH: usize = 255;
+const VALUE_LENGTH: usize = 1_024;
+/// What a label and a sample take beside their text, in memory and so at most on the wire.
+const OVERHEAD_BYTES: usize = 64;
 /// Of one call. Source: CloudWatch API, `PutMetricData`.
 const AT_ONCE: usize = 1_000;
 const OPERATION: &str = "GraniteServiceVersion20100801.PutMetricData";
@@ -81,17 +87,24 @@ impl Endpoint {
             .map_err(|error| Fault::malformed(format!("The samples cannot be read: {error}.")))?;
         let operation = target::of_target(OPERATION).and_then(|(service, name)| service.operation(name));
         let operation = operation.expect("the schema has it");
-        let samples: Vec<MetricDatum> = written.series.iter().flat_map(samples).collect();
-        for metric_data in samples.chunks(AT_ONCE) {
+        let (batches, mut rejected) = batches(&written)?;
+        for metric_data in batches {
             let request = PutMetricDataRequest {
                 namespace: Some(NAMESPACE.to_owned()),
-                metric_data: metric_data.to_vec(),
+                metric_data,
+                keep_valid: Some(true),
                 ..PutMetricDataRequest::default()
             };
             let caller = (Some(principal.clone()), region.clone(), id.clone(), self.door(headers));
-            call::call(&self.routes, operation, &request.encode_to_vec(), caller, headers).await?;
+            match call::call(&self.routes, operation, &request.encode_to_vec(), caller, headers).await {
+                Ok(_) => {}
+                Err(fault) if matches!(fault.name.as_str(), error::INVALID_METRIC | error::METRIC_LIMIT) => {
+                    rejected = rejected.or(Some(fault));
+                }
+                Err(fault) => return Err(fault),
+            }
         }
-        Ok(())
+        rejected.map_or(Ok(()), Err)
     }
 
     /// Who gives the id of an access key as his name, and its secret as his password.
@@ -109,20 +122,73 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// What has no value says that a series ends, which needs no words here.
-fn samples(series: &Series) -> impl Iterator<Item = MetricDatum> {
-    let name = series.labels.iter().find(|label| label.name == NAME).map(|label| label.value.clone());
-    let others = series.labels.iter().filter(|label| label.name != NAME && !label.value.is_empty());
-    let dimension = |label: &crate::prometheus::Label| Dimension {
-        name: Some(label.name.clone()),
-        value: Some(label.value.clone()),
+/// The samples in batches that fit one PutMetricData each, and the first series that was left out.
+fn batches(written: &WriteRequest) -> Result<(Vec<Vec<MetricDatum>>, Option<Fault>), Fault> {
+    let (mut batches, mut batch, mut rejected) = (Vec::new(), Vec::new(), None);
+    let (mut batch_bytes, mut total_bytes) = (0, 0);
+    for series in &written.series {
+        let metric = match metric(series) {
+            Ok(metric) => metric,
+            Err(fault) => {
+                rejected = rejected.or(Some(fault));
+                continue;
+            }
+        };
+        let bytes = metric.encoded_len() + OVERHEAD_BYTES * (1 + metric.dimensions.len());
+        // NaN marks the end of a series.
+        for sample in series.samples.iter().filter(|sample| sample.value.is_finite()) {
+            if batch.len() == AT_ONCE || batch_bytes > REQUEST_BYTES / 2 {
+                batches.push(std::mem::take(&mut batch));
+                batch_bytes = 0;
+            }
+            batch_bytes += bytes;
+            total_bytes += bytes;
+            if total_bytes > REMOTE_WRITE_BYTES {
+                return Err(Fault::too_large(REMOTE_WRITE_BYTES));
+            }
+            let timestamp = Some(Timestamp { seconds: sample.at_ms.div_euclid(1_000), nanos: 0 });
+            batch.push(MetricDatum { timestamp, value: Some(sample.value), ..metric.clone() });
+        }
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    Ok((batches, rejected))
+}
+
+/// The name and the dimensions of a series, if CloudWatch can hold them.
+fn metric(series: &Series) -> Result<MetricDatum, Fault> {
+    let name = series.labels.iter().find(|label| label.name == NAME).map_or("", |label| &label.value);
+    let too_large = || {
+        let message = format!(
+            "The series {name:.100} was not stored: the limits are {LABELS} labels, {NAME_LENGTH} characters in a name \
+             and {VALUE_LENGTH} in a value. Valid series were stored."
+        );
+        Fault::new(error::INVALID_METRIC, message)
     };
-    let dimensions: Vec<Dimension> = others.map(dimension).collect();
-    series.samples.iter().filter(|sample| sample.value.is_finite()).map(move |sample| MetricDatum {
-        metric_name: name.clone(),
-        dimensions: dimensions.clone(),
-        timestamp: Some(Timestamp { seconds: sample.at_ms.div_euclid(1_000), nanos: 0 }),
-        value: Some(sample.value),
-        ..MetricDatum::default()
-    })
+    let text = |text: &str, limit: usize| {
+        Some(escaped(text)).filter(|text| text.chars().count() <= limit).ok_or_else(too_large)
+    };
+    let mut dimensions = Vec::new();
+    for label in series.labels.iter().filter(|label| label.name != NAME && !label.value.is_empty()) {
+        if dimensions.len() == LABELS {
+            return Err(too_large());
+        }
+        dimensions.push(Dimension {
+            name: Some(text(&label.name, NAME_LENGTH)?),
+            value: Some(text(&label.value, VALUE_LENGTH)?),
+        });
+    }
+    Ok(MetricDatum { metric_name: Some(text(name, NAME_LENGTH)?), dimensions, ..MetricDatum::default() })
+}
+
+/// Prometheus allows control characters and CloudWatch does not, so a newline becomes `\n`.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        if char.is_control() {
+            escaped.extend(char.escape_default());
+        } else {
+            escaped.push(char);
+        }
+    }
+    escaped
 }

@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 
 use super::key::Key;
 use super::{MetricStore, minute};
+use crate::prometheus::NAMESPACE;
 
 /// What all of them are called.
 pub(super) const FAMILY: &str = "berth_metric";
@@ -60,9 +61,11 @@ impl Collector for Exposed {
 
 impl MetricStore {
     /// The newest minute of each metric from one until before another, of those that are in memory.
+    /// What came from a Prometheus is left out: sending it back would be a loop.
     pub(super) fn latest(&self, from: u32, until: u32) -> Vec<(Key, Stats)> {
         let head = self.0.head.lock();
-        let known = head.recent.iter().filter(|(key, _)| key.bucket().is_none());
+        let known =
+            head.recent.iter().filter(|(key, _)| key.bucket().is_none() && key.metric.namespace != NAMESPACE);
         let newest = known.filter_map(|(key, minutes)| {
             let (_, stats) = minutes.range(from..until).next_back()?;
             Some((key.clone(), *stats))

@@ -11,6 +11,7 @@ use berth_model::time::Timestamp;
 use berth_process::net::Web;
 use berth_process::telemetry::chain;
 use http::{Request, StatusCode, Uri, header};
+use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::exposed::{self, FAMILY, STATISTICS};
@@ -111,7 +112,11 @@ fn request(url: &str, message: &WriteRequest) -> Result<Request<bytes::Bytes>, S
         .header(header::CONTENT_ENCODING, "snappy")
         .header("x-prometheus-remote-write-version", "0.1.0");
     if let Some(user) = user {
-        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(user)));
+        let mut credentials: Vec<u8> = percent_decode_str(user).collect();
+        if !user.contains(':') {
+            credentials.push(b':');
+        }
+        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
     }
     request.body(message.pack().into()).map_err(|error| error.to_string())
 }
@@ -127,5 +132,14 @@ mod tests {
         assert_eq!(sent.uri(), "https://prometheus.example:9090/api/v1/write");
         assert_eq!(sent.headers()[header::AUTHORIZATION], "Basic bWU6c2VjcmV0");
         assert!(request("http://p/api/v1/write", &message).unwrap().headers().get("authorization").is_none());
+    }
+
+    #[test]
+    fn credentials_in_the_url_are_percent_decoded() {
+        for (given, meant) in [("m%40e:a%2Fb%40c+", "m@e:a/b@c+"), ("token", "token:")] {
+            let sent =
+                request(&format!("http://{given}@p/write"), &WriteRequest { series: Vec::new() }).unwrap();
+            assert_eq!(sent.headers()[header::AUTHORIZATION], format!("Basic {}", STANDARD.encode(meant)));
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use berth_model::arn::fnv128;
 use berth_model::cloudwatch::metric::Metric;
+use berth_model::validate::cloudwatch::samples::is_built_in;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +34,11 @@ impl Key {
     /// Whether it is one of a single task, which ends.
     pub(super) fn is_of_task(&self) -> bool {
         self.metric.dimensions.contains_key(super::insights::TASK)
+    }
+
+    /// Whether Berth itself publishes it.
+    pub(super) fn is_built_in(&self) -> bool {
+        is_built_in(&self.metric.namespace)
     }
 
     /// As bytes.

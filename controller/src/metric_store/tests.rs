@@ -145,3 +145,44 @@ fn any_bytes_are_read_or_refused() {
         }
     }
 }
+
+#[test]
+fn custom_metrics_leave_room_for_built_in_ones_and_for_other_namespaces() {
+    // Each of these counts as 100 metrics.
+    let dropped = |store: &MetricStore, namespace: &str, numbers: std::ops::Range<u32>| {
+        let large = |number| point(&format!("{number}{}", "x".repeat(99 * 1_024)), NOW, 1.0);
+        let points = numbers.map(|number| MetricPoint { namespace: namespace.to_owned(), ..large(number) });
+        store.store(&StoreMetricsRequest { points: points.collect(), is_whole: false })
+    };
+    let store = MetricStore::open(None);
+    assert_eq!(dropped(&store, "Flood", 0..501), 1);
+    assert_eq!(dropped(&store, "Flood", 0..1), 0, "existing metrics still take samples");
+    assert_eq!(dropped(&store, "Other", 0..101), 1);
+    assert_eq!(dropped(&store, "AWS/ECS", 0..1) + dropped(&store, "ECS/ContainerInsights", 0..1), 0);
+    store.tidy(NOW + 16 * 1_440).unwrap();
+    assert_eq!(dropped(&store, "Flood", 501..502), 0, "expired metrics free their room");
+}
+
+#[test]
+fn a_range_that_ends_before_it_begins_is_empty() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = MetricStore::open(Some(folder.path()));
+    add(&store, vec![point("orders", NOW - 600, 1.0)]);
+    store.tidy(NOW).unwrap();
+    let metric = Metric::new("Shop", "orders", [("stage", "prod")]);
+    assert_eq!(store.of("us-east-1").points(&metric, "", time(NOW), time(NOW - 1_000)), []);
+}
+
+#[test]
+fn what_came_by_remote_write_is_not_exported_again() {
+    let store = MetricStore::open(None);
+    add(
+        &store,
+        vec![
+            point("orders", NOW, 1.0),
+            MetricPoint { namespace: "Prometheus".into(), ..point("up", NOW, 1.0) },
+        ],
+    );
+    let exported: Vec<_> = store.latest(NOW, NOW + 1).into_iter().map(|(key, _)| key.metric.name).collect();
+    assert_eq!(exported, ["orders"]);
+}

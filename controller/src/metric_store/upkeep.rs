@@ -110,7 +110,7 @@ impl MetricStore {
             let left = self.0.head.lock().after(open);
             *journal = Some(Journal::replace(&folder.join(JOURNAL), &left)?);
         }
-        self.0.head.lock().known.retain(|_, last| *last >= oldest);
+        self.0.head.lock().expire(oldest);
         for (number, path) in blocks(folder)? {
             if (number + 1) * MINUTES < oldest {
                 std::fs::remove_file(path)?;
@@ -167,7 +167,7 @@ impl Head {
     /// Without a disk: memory is all there is.
     fn forget(&mut self, oldest: u32) {
         self.unwritten.clear();
-        self.known.retain(|_, last| *last >= oldest);
+        self.expire(oldest);
         self.recent.values_mut().for_each(|minutes| minutes.retain(|minute, _| *minute >= oldest));
         self.recent.retain(|_, minutes| !minutes.is_empty());
     }

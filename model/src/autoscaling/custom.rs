@@ -33,12 +33,7 @@ pub fn judge(
     let changes = [situation.last_out, situation.last_in].into_iter().flatten().map(|change| change.at);
     let begin = changes.max().unwrap_or_default();
     let from = until.minus(RESOLUTION * (LOW + MORE));
-    let queries: Vec<_> = queries.iter().map(|query| query.to_owned_message()).collect();
-    let series = query::parse(&queries).ok().and_then(|queries| {
-        let answers = query::answer(&queries, source, Range { from, until, anchor: until });
-        let returned = answers.all.into_iter().find(|(query, _)| query.is_returned)?;
-        Some(returned.1.ok()?.into_iter().next()?.series)
-    });
+    let series = query::stored(queries, source, Range { from, until, anchor: until }).ok();
     let (Some(series), Some(sample)) = (series, situation.samples.last()) else {
         return (Vote::Unknown, 0.0);
     };

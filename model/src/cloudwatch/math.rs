@@ -2,15 +2,20 @@
 //!
 //! A figure that is missing in one of two series counts as 0 there; a division by 0 gives none.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::budget::{Budget, Exceeded};
 use crate::time::Timestamp;
 
 mod functions;
 mod parse;
 
 pub use parse::{Expression, NoExpression};
+
+/// What an empty series costs, in data points.
+const SERIES_COST: usize = 32;
 
 /// Figures by time.
 pub type Series = BTreeMap<Timestamp, f64>;
@@ -52,6 +57,10 @@ pub struct Scope<'a> {
     pub period: Duration,
     /// What SEARCH finds: by its expression, statistic and period.
     pub search: &'a Find<'a>,
+    /// What may still be computed.
+    pub budget: &'a Budget,
+    /// Set by functions whose result at one time depends on other times, so that the range cannot be split.
+    pub needs_whole_range: &'a Cell<bool>,
 }
 
 /// Why an expression has no value.
@@ -59,11 +68,50 @@ pub struct Scope<'a> {
 #[error("{0}")]
 pub struct Mistake(pub String);
 
+impl From<Exceeded> for Mistake {
+    fn from(exceeded: Exceeded) -> Self {
+        Self(exceeded.to_string())
+    }
+}
+
+// === impl Named ===
+
+impl Named {
+    /// Its size in the unit of a [`Budget`].
+    pub(super) fn cost(&self) -> usize {
+        SERIES_COST + self.label.len() + self.series.len()
+    }
+}
+
+// === impl Value ===
+
+impl Value {
+    /// The series in it.
+    pub(super) fn series(&self) -> &[Named] {
+        match self {
+            Self::Series(series) => std::slice::from_ref(series),
+            Self::List(list) => list,
+            Self::Number(_) | Self::Text(_) => &[],
+        }
+    }
+
+    fn cost(&self) -> usize {
+        1 + self.series().iter().map(Named::cost).sum::<usize>()
+    }
+}
+
 // === impl Expression ===
 
 impl Expression {
     /// What it comes to.
     pub fn value(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
+        scope.budget.require(1)?;
+        let value = self.compute(scope)?;
+        scope.budget.charge(value.cost())?;
+        Ok(value)
+    }
+
+    fn compute(&self, scope: &Scope<'_>) -> Result<Value, Mistake> {
         match self {
             Self::Number(number) => Ok(Value::Number(*number)),
             Self::Text(text) => Ok(Value::Text(text.clone())),
@@ -74,14 +122,22 @@ impl Expression {
                 .ok_or_else(|| Mistake(format!("There is no query with the id {name}."))),
             Self::List(items) => {
                 let items = items.iter().map(|item| item.value(scope).map(series_of));
-                Ok(Value::List(items.collect::<Result<Vec<_>, _>>()?.concat()))
+                Ok(Value::List(items.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect()))
             }
             Self::Minus(inner) => {
                 combine(&Value::Number(0.0), &inner.value(scope)?, &|_, value| Some(-value))
             }
-            Self::Binary(operator, one, other) => {
-                let (one, other) = (one.value(scope)?, other.value(scope)?);
-                combine(&one, &other, &|one, other| operator.apply(one, other))
+            Self::Chain(first, rest) => {
+                let mut result = first.value(scope)?;
+                for (operator, operand) in rest {
+                    let operand = operand.value(scope)?;
+                    // Each side is visited once for every series of the other.
+                    let visits =
+                        |one: &Value, other: &Value| one.cost().saturating_mul(other.series().len().max(1));
+                    scope.budget.charge(visits(&result, &operand).max(visits(&operand, &result)))?;
+                    result = combine(&result, &operand, &|one, other| operator.apply(one, other))?;
+                }
+                Ok(result)
             }
             Self::Call(function, arguments) => functions::call(function, arguments, scope),
         }

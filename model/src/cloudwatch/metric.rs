@@ -206,7 +206,8 @@ fn percentile(text: &str) -> Option<Statistic> {
     if !is_number(whole) || !is_number(part) || part.len() > 2 || whole.len() > 3 {
         return None;
     }
-    let hundredths = whole.parse::<u16>().ok()? * 100 + format!("{part:0<2}").parse::<u16>().ok()?;
+    let hundredths = whole.parse::<u16>().ok().filter(|whole| *whole <= 100)? * 100
+        + format!("{part:0<2}").parse::<u16>().ok()?;
     (hundredths <= 10_000).then_some(Statistic::Percentile(hundredths))
 }
 
@@ -214,7 +215,7 @@ fn percentile(text: &str) -> Option<Statistic> {
 pub fn floor(at: Timestamp, period: Duration, anchor: Timestamp) -> Timestamp {
     let period = i64::try_from(period.as_millis()).unwrap_or(i64::MAX).max(1);
     let since = at.unix_ms().saturating_sub(anchor.unix_ms());
-    Timestamp::from_unix_ms(anchor.unix_ms() + since.div_euclid(period) * period)
+    Timestamp::from_unix_ms(anchor.unix_ms().saturating_add(since.div_euclid(period).saturating_mul(period)))
 }
 
 /// The same points for longer periods, oldest first.
@@ -239,7 +240,9 @@ mod tests {
         for text in ["Average", "SampleCount", "p99", "p99.9", "p99.99", "p0", "p100", "p50.05"] {
             assert_eq!(text.parse::<Statistic>().unwrap().to_string(), text);
         }
-        for text in ["average", "p", "p101", "p99.999", "p-1", "p1.", "p.5", "pp9", "tm99", "p+9"] {
+        for text in
+            ["average", "p", "p101", "p656", "p999", "p99.999", "p-1", "p1.", "p.5", "pp9", "tm99", "p+9"]
+        {
             assert!(text.parse::<Statistic>().is_err(), "{text}");
         }
     }

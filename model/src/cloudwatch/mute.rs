@@ -99,10 +99,15 @@ impl Tables {
         self.mutes.values().map(AsRef::as_ref)
     }
 
-    /// The rule that keeps an alarm quiet at a time, if one does.
-    pub fn muted_by(&self, alarm: &str, now: Timestamp) -> Option<&MuteRule> {
-        let of_alarm = |rule: &&MuteRule| rule.alarms.iter().any(|name| name == alarm);
-        self.mutes().filter(of_alarm).find(|rule| rule.status(now) == MuteStatus::Active)
+    /// The alarms that are muted at a time, each with the rule that mutes it.
+    pub fn muted(&self, now: Timestamp) -> BTreeMap<&str, &MuteRule> {
+        let mut muted = BTreeMap::new();
+        for rule in self.mutes().filter(|rule| rule.status(now) == MuteStatus::Active) {
+            for alarm in &rule.alarms {
+                muted.entry(alarm.as_str()).or_insert(rule);
+            }
+        }
+        muted
     }
 }
 

@@ -6,14 +6,21 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
+use super::budget::Budget;
 use super::math::{Expression, Mistake, Named, Scope, Series, Value};
-use super::metric::{Metric, Point, RESOLUTION, Source, Statistic, floor, fold};
+use super::metric::{KEPT, Metric, Point, RESOLUTION, Source, Statistic, floor, fold};
 use super::search::{MOST, Search};
 use super::spread::Spread;
+use crate::limits::{METRIC_QUERIES, POINTS_PER_EVALUATION};
 use crate::time::Timestamp;
+use crate::wire::Wire;
 
 /// Where queries and alarms say nothing. Source: CloudWatch API, `MetricDataQuery.Period`.
 const PERIOD: Duration = Duration::from_secs(300);
+/// Reading this much of a stored metric is charged as one data point: it takes time, but is not kept in memory.
+const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
+/// Matching one metric against this many bytes of a search is charged as one data point.
+const SEARCH_BYTES_PER_POINT: usize = 128;
 
 /// One of several queries.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +53,9 @@ pub struct Range {
 
 /// Reads queries, of which none may be wrong.
 pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
+    if queries.len() > METRIC_QUERIES {
+        return Err(format!("There are {} queries, and the limit is {METRIC_QUERIES}.", queries.len()));
+    }
     let mut parsed: Vec<Query> = Vec::new();
     for query in queries {
         let id = query.id();
@@ -100,41 +110,67 @@ pub struct Answers<'a> {
     pub all: Vec<(&'a Query, Result<Vec<Named>, Mistake>)>,
     /// The ids of those whose search found more than is looked at.
     pub cut: BTreeSet<&'a str>,
+    /// Whether a part of the time range would give different values.
+    pub needs_whole_range: bool,
 }
 
-/// Answers queries.
-pub fn answer<'a>(queries: &'a [Query], source: &dyn Source, range: Range) -> Answers<'a> {
-    let ids = queries.iter().filter(|query| matches!(query.what, What::Metric { .. }));
-    let ids: Vec<String> = ids.map(|query| query.id.clone()).collect();
-    let mut known: BTreeMap<String, Value> = BTreeMap::new();
-    for query in queries {
-        if let What::Metric { metric, statistic, unit, period } = &query.what {
-            let label = if query.label.is_empty() { metric.name.clone() } else { query.label.clone() };
-            let series = series(metric, (*statistic, unit), *period, source, range);
-            known.insert(query.id.clone(), Value::Series(Named { label, series }));
-        }
-    }
+/// What the queries of one evaluation share.
+struct Evaluation<'a> {
+    source: &'a dyn Source,
+    range: Range,
+    end: Timestamp,
+    budget: &'a Budget,
+    /// The ids of the queries that are metrics.
+    metrics: Vec<String>,
+    /// For expressions without a period of their own.
+    period: Duration,
+    needs_whole_range: Cell<bool>,
+    /// Set when a search finds too many metrics.
+    is_cut: Cell<bool>,
+}
+
+/// The series that the stored queries of an alarm or a scaling policy return, or why they cannot be evaluated.
+pub fn stored(
+    queries: &[Wire<pb::MetricDataQuery>],
+    source: &dyn Source,
+    range: Range,
+) -> Result<Series, String> {
+    let queries = parse(&queries.iter().map(Wire::to_owned_message).collect::<Vec<_>>())?;
+    let answers = answer(&queries, source, range, range.until, &Budget::new(POINTS_PER_EVALUATION));
+    let returned = answers.all.into_iter().find(|(query, _)| query.is_returned);
+    let (query, result) = returned.ok_or("No query has ReturnData set to true.")?;
+    let list = result.map_err(|mistake| format!("{mistake} (query {})", query.id))?;
+    Ok(list.into_iter().next().unwrap_or_default().series)
+}
+
+/// Evaluates each query once, for the periods of `range` that begin before `end`.
+pub fn answer<'a>(
+    queries: &'a [Query],
+    source: &dyn Source,
+    range: Range,
+    end: Timestamp,
+    budget: &Budget,
+) -> Answers<'a> {
+    let metrics = queries.iter().filter_map(|query| match &query.what {
+        What::Metric { period, .. } => Some((query.id.clone(), *period)),
+        What::Expression { .. } => None,
+    });
+    let (metrics, periods): (Vec<String>, Vec<Duration>) = metrics.unzip();
+    let period = periods.into_iter().max().unwrap_or(PERIOD);
+    let (needs_whole_range, is_cut) = (Cell::new(false), Cell::new(false));
+    let evaluation = Evaluation { source, range, end, budget, metrics, period, needs_whole_range, is_cut };
+    let (mut known, mut cut) = (BTreeMap::new(), BTreeSet::new());
     let mut mistakes: BTreeMap<&str, Mistake> = BTreeMap::new();
-    let mut cut = BTreeSet::new();
-    let mut before = usize::MAX;
-    // Until a round knows no more than the one before.
-    while before != known.len() {
-        before = known.len();
-        for query in queries.iter().filter(|query| !known.contains_key(&query.id)).collect::<Vec<_>>() {
-            let What::Expression { expression, text, period } = &query.what else { continue };
-            let is_cut = Cell::new(false);
-            let value = computed(queries, (expression, *period), (&known, &ids), (source, &is_cut), range);
-            if is_cut.get() {
-                cut.insert(query.id.as_str());
+    for query in ordered(queries) {
+        match evaluation.value(query, &known) {
+            Ok(value) => drop(known.insert(query.id.clone(), value)),
+            Err(mistake) => {
+                let cause = query.references().into_iter().find_map(|id| mistakes.get(id)).cloned();
+                mistakes.insert(&query.id, cause.unwrap_or(mistake));
             }
-            match value {
-                Ok(value) => {
-                    mistakes.remove(query.id.as_str());
-                    let label = if query.label.is_empty() { text } else { &query.label };
-                    known.insert(query.id.clone(), labelled(value, label, query.label.is_empty()));
-                }
-                Err(mistake) => drop(mistakes.insert(&query.id, mistake)),
-            }
+        }
+        if evaluation.is_cut.take() {
+            cut.insert(query.id.as_str());
         }
     }
     let result = |query: &'a Query| match (known.remove(&query.id), mistakes.remove(query.id.as_str())) {
@@ -144,9 +180,23 @@ pub fn answer<'a>(queries: &'a [Query], source: &dyn Source, range: Range) -> An
             query,
             Err(Mistake("It comes to a number and not to a time series: TIME_SERIES makes one.".into())),
         ),
-        (None, mistake) => (query, Err(mistake.unwrap_or_else(|| Mistake("It can not be computed.".into())))),
+        (None, Some(mistake)) => (query, Err(mistake)),
+        (None, None) => (query, Err(Mistake("The expression has a circular reference.".into()))),
     };
-    Answers { all: queries.iter().map(result).collect(), cut }
+    Answers {
+        all: queries.iter().map(result).collect(),
+        cut,
+        needs_whole_range: evaluation.needs_whole_range.get(),
+    }
+}
+
+/// Metrics first, then each expression after those it refers to. Expressions that depend on a cycle are left out.
+fn ordered(queries: &[Query]) -> Vec<&Query> {
+    let (mut order, expressions): (Vec<&Query>, Vec<&Query>) =
+        queries.iter().partition(|query| matches!(query.what, What::Metric { .. }));
+    let graph: Vec<_> = expressions.iter().map(|query| (query.id.as_str(), query.references())).collect();
+    order.extend(super::order::sort(&graph).into_iter().map(|index| expressions[index]));
+    order
 }
 
 /// Series that were found have names of their own.
@@ -160,35 +210,6 @@ fn labelled(value: Value, label: &str, is_made_up: bool) -> Value {
         ),
         other @ (Value::Number(_) | Value::Text(_) | Value::List(_)) => other,
     }
-}
-
-fn computed(
-    queries: &[Query],
-    (expression, own): (&Expression, Option<Duration>),
-    (known, metrics): (&BTreeMap<String, Value>, &[String]),
-    (source, is_cut): (&dyn Source, &Cell<bool>),
-    range: Range,
-) -> Result<Value, Mistake> {
-    let periods = queries.iter().filter_map(|query| match &query.what {
-        What::Metric { period, .. } => Some(*period),
-        What::Expression { .. } => None,
-    });
-    let period = own.or_else(|| periods.max()).unwrap_or(PERIOD);
-    let search = |text: &str, statistic: &str, period: Duration| {
-        let search = Search::parse(text).map_err(|error| error.to_string())?;
-        let statistic = statistic.parse().map_err(|error: super::metric::NoStatistic| error.to_string())?;
-        let found = source.metrics(search.namespace()).into_iter().filter(|metric| search.matches(metric));
-        let found: Vec<Metric> = found.take(MOST + 1).collect();
-        is_cut.set(is_cut.get() || found.len() > MOST);
-        let named = found.into_iter().take(MOST).map(|metric| {
-            let values = metric.dimensions.values().map(String::as_str);
-            let label = std::iter::once(metric.name.as_str()).chain(values).collect::<Vec<_>>().join(" ");
-            Named { label, series: series(&metric, (statistic, ""), period, source, range) }
-        });
-        Ok(named.collect())
-    };
-    let from = floor(range.from, period, range.anchor);
-    expression.value(&Scope { known, metrics, range: (from, range.until), period, search: &search })
 }
 
 /// The figures of a metric.
@@ -214,4 +235,78 @@ pub fn series(
         None => (point.stats.min == point.stats.max).then_some(point.stats.max),
     };
     points.iter().filter_map(|point| Some((point.at, figure(point)?))).collect()
+}
+
+// === impl Query ===
+
+impl Query {
+    fn references(&self) -> Vec<&str> {
+        match &self.what {
+            What::Metric { .. } => Vec::new(),
+            What::Expression { expression, .. } => expression.names(),
+        }
+    }
+}
+
+// === impl Evaluation ===
+
+impl Evaluation<'_> {
+    fn value(&self, query: &Query, known: &BTreeMap<String, Value>) -> Result<Value, Mistake> {
+        match &query.what {
+            What::Metric { metric, statistic, unit, period } => {
+                let label = if query.label.is_empty() { metric.name.clone() } else { query.label.clone() };
+                let named = Named { label, series: self.read(metric, (*statistic, unit), *period)? };
+                self.budget.charge(named.cost())?;
+                Ok(Value::Series(named))
+            }
+            What::Expression { expression, text, period } => {
+                let period = period.unwrap_or(self.period);
+                let value = expression.value(&Scope {
+                    known,
+                    metrics: &self.metrics,
+                    range: (floor(self.range.from, period, self.range.anchor), self.end),
+                    period,
+                    search: &|text, statistic, period| {
+                        self.search(text, statistic, period).map_err(|mistake| mistake.0)
+                    },
+                    budget: self.budget,
+                    needs_whole_range: &self.needs_whole_range,
+                })?;
+                self.budget.charge(query.label.len().saturating_mul(value.series().len()))?;
+                let label = if query.label.is_empty() { text } else { &query.label };
+                Ok(labelled(value, label, query.label.is_empty()))
+            }
+        }
+    }
+
+    fn search(&self, text: &str, statistic: &str, period: Duration) -> Result<Vec<Named>, Mistake> {
+        let search = Search::parse(text).map_err(|error| Mistake(error.to_string()))?;
+        let statistic = statistic.parse::<Statistic>().map_err(|error| Mistake(error.to_string()))?;
+        let candidates = self.source.metrics(search.namespace());
+        self.budget.charge(candidates.len().saturating_mul(1 + text.len() / SEARCH_BYTES_PER_POINT))?;
+        let (mut found, mut cost) = (Vec::new(), 0);
+        for metric in candidates.iter().filter(|metric| search.matches(metric)) {
+            if found.len() == MOST {
+                self.is_cut.set(true);
+                break;
+            }
+            let values = metric.dimensions.values().map(String::as_str);
+            let label = std::iter::once(metric.name.as_str()).chain(values).collect::<Vec<_>>().join(" ");
+            let named = Named { label, series: self.read(metric, (statistic, ""), period)? };
+            cost += named.cost();
+            self.budget.require(cost)?;
+            found.push(named);
+        }
+        Ok(found)
+    }
+
+    /// Reads to the end of the last period that begins before `self.end`, so that its value is complete.
+    fn read(&self, metric: &Metric, what: (Statistic, &str), period: Duration) -> Result<Series, Mistake> {
+        let last = floor(self.end.minus(Duration::from_millis(1)), period, self.range.anchor);
+        let range = Range { until: last.plus(period).max(self.end).min(self.range.until), ..self.range };
+        let read = range.until.since(floor(range.from, period, range.anchor)).min(KEPT);
+        self.budget
+            .charge(usize::try_from(read.as_secs() / READ_PER_POINT.as_secs()).unwrap_or(usize::MAX))?;
+        Ok(series(metric, what, period, self.source, range))
+    }
 }

@@ -16,10 +16,10 @@ pub enum Rule {
     State(AlarmState, String),
     /// The opposite.
     Not(Box<Rule>),
-    /// Both.
-    And(Box<Rule>, Box<Rule>),
+    /// All of them. A list, so that a long rule does not deepen the tree.
+    And(Vec<Rule>),
     /// At least one.
-    Or(Box<Rule>, Box<Rule>),
+    Or(Vec<Rule>),
 }
 
 /// A text is no rule.
@@ -51,8 +51,8 @@ impl Rule {
             Self::Is(truth) => *truth,
             Self::State(wanted, alarm) => state(alarm) == Some(*wanted),
             Self::Not(rule) => !rule.holds(state),
-            Self::And(one, other) => one.holds(state) && other.holds(state),
-            Self::Or(one, other) => one.holds(state) || other.holds(state),
+            Self::And(rules) => rules.iter().all(|rule| rule.holds(state)),
+            Self::Or(rules) => rules.iter().any(|rule| rule.holds(state)),
         }
     }
 
@@ -62,7 +62,7 @@ impl Rule {
             Self::Is(_) => Vec::new(),
             Self::State(_, alarm) => vec![alarm],
             Self::Not(rule) => rule.alarms(),
-            Self::And(one, other) | Self::Or(one, other) => [one.alarms(), other.alarms()].concat(),
+            Self::And(rules) | Self::Or(rules) => rules.iter().flat_map(Self::alarms).collect(),
         }
     }
 }
@@ -87,19 +87,19 @@ impl Parser<'_> {
     }
 
     fn either(&mut self) -> Result<Rule, NoRule> {
-        let mut rule = self.both()?;
+        let mut rules = vec![self.both()?];
         while self.take("OR") {
-            rule = Rule::Or(Box::new(rule), Box::new(self.both()?));
+            rules.push(self.both()?);
         }
-        Ok(rule)
+        Ok(Rule::Or(rules))
     }
 
     fn both(&mut self) -> Result<Rule, NoRule> {
-        let mut rule = self.one()?;
+        let mut rules = vec![self.one()?];
         while self.take("AND") {
-            rule = Rule::And(Box::new(rule), Box::new(self.one()?));
+            rules.push(self.one()?);
         }
-        Ok(rule)
+        Ok(Rule::And(rules))
     }
 
     fn one(&mut self) -> Result<Rule, NoRule> {

@@ -2,6 +2,7 @@
 //!
 //! Figures come from outside the log. A new leader looks at its own, and alarms are as they were until those say otherwise.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use super::Plan;
@@ -11,7 +12,6 @@ use crate::autoscaling::{Activity, Cause, Command as Scale, Policy, Rule as Kind
 use crate::cloudwatch::evaluate::{AlarmState, MORE};
 use crate::cloudwatch::metric::{Source, floor};
 use crate::cloudwatch::query::{self, Range};
-use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::{
     Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch, is_url,
 };
@@ -27,6 +27,12 @@ const MINUTE: Duration = Duration::from_secs(60);
 const LATE: Duration = Duration::from_secs(10);
 /// Figures that are told with a state.
 const RECENT: usize = 10;
+/// A transition can quote a rule of 10 KiB, and a command has to fit into a log entry.
+const TRANSITIONS_PER_COMMAND: usize = 25;
+/// How the state reason of an alarm begins that cannot be evaluated.
+const NOT_EVALUATED: &str = "The alarm is not evaluated.";
+/// Source: CloudWatch API, `StateReason`.
+const REASON_LENGTH: usize = 1_023;
 
 /// Why an action fails that is an ARN of something else than a policy.
 const NOBODY: &str = "there is no such policy, and nothing else here carries out ARNs; give a URL instead";
@@ -37,26 +43,35 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
     let until = end(now);
     plan.wake_at(until.plus(MINUTE + LATE));
     let figures = view.cloudwatch().alarms().filter_map(|alarm| match &alarm.subject {
-        Subject::Figures(watch) => judge(alarm, watch, source, until, now),
+        Subject::Figures(watch) => {
+            // All alarms of a region share one reconciler key, so a panic is contained here.
+            catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
+                .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the log of the leader.", now))
+        }
         Subject::Alarms(_) => None,
     });
     let mut transitions: Vec<Transition> = figures.collect();
     if transitions.is_empty() {
         // They follow what is in the state already.
-        transitions = view.cloudwatch().alarms().filter_map(|alarm| combine(view, alarm, now)).collect();
+        let states = view.cloudwatch().composite_states(view.scope());
+        let combined = |alarm: &Alarm| combine(view, alarm, states.get(alarm.name.as_str()).copied(), now);
+        transitions = view.cloudwatch().alarms().filter_map(combined).collect();
     }
     if !transitions.is_empty() {
         plan.notes.push(format!("{} alarms are in another state", transitions.len()));
-        plan.commands.push(Command::Cloudwatch(Box::new(Change::SetStates(transitions))));
+        for batch in transitions.chunks(TRANSITIONS_PER_COMMAND) {
+            plan.commands.push(Command::Cloudwatch(Box::new(Change::SetStates(batch.to_vec()))));
+        }
         return plan;
     }
+    let muted = view.cloudwatch().muted(now);
     for alarm in view.cloudwatch().alarms().filter(|alarm| alarm.is_enabled) {
         // What waits for another alarm is done once it no longer does.
         if let Some((_, until)) = view.cloudwatch().suppressed_by(alarm, view.scope(), now) {
             until.into_iter().for_each(|until| plan.wake_at(until));
             continue;
         }
-        let (standing, muted_by) = (&alarm.standing, view.cloudwatch().muted_by(&alarm.name, now));
+        let (standing, muted_by) = (&alarm.standing, muted.get(alarm.name.as_str()));
         for action in alarm.actions(standing.state) {
             // Policies act for as long as the state lasts, whatever became of it before.
             if policy(view, action).is_some() {
@@ -107,13 +122,10 @@ fn judge(
         Figures::Metric { metric, statistic, unit } => {
             query::series(metric, (*statistic, unit), watch.period, source, range)
         }
-        Figures::Math(queries) => {
-            let queries: Vec<_> = queries.iter().map(|query| query.to_owned_message()).collect();
-            let queries = query::parse(&queries).ok()?;
-            let mut answers = query::answer(&queries, source, range).all.into_iter();
-            let returned = answers.find(|(query, _)| query.is_returned)?;
-            returned.1.ok()?.into_iter().next()?.series
-        }
+        Figures::Math(queries) => match query::stored(queries, source, range) {
+            Ok(series) => series,
+            Err(cause) => return not_evaluated(alarm, &cause, now),
+        },
     };
     let newest = |ago: u32| series.get(&until.minus(watch.period.saturating_mul(ago + 1))).copied();
     let figures: Vec<Option<f64>> = (0..count).map(newest).collect();
@@ -123,7 +135,8 @@ fn judge(
         .collect();
     let state = watch.need.judge(&breaches, watch.missing, alarm.standing.state);
     // Before the first look nobody can tell, and that is a state as well.
-    if state == alarm.standing.state && alarm.standing.since.is_some() {
+    let was_evaluated = alarm.standing.since.is_some() && !alarm.standing.reason.starts_with(NOT_EVALUATED);
+    if state == alarm.standing.state && was_evaluated {
         return None;
     }
     let mut recent: Vec<f64> = figures.into_iter().flatten().take(RECENT).collect();
@@ -136,6 +149,18 @@ fn judge(
         recent,
         done: Vec::new(),
     };
+    Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
+}
+
+/// Moves an alarm to INSUFFICIENT_DATA with the cause as its reason, unless it says so already.
+fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transition> {
+    let state = AlarmState::InsufficientData;
+    let reason: String = format!("{NOT_EVALUATED} {cause}").chars().take(REASON_LENGTH).collect();
+    if alarm.standing.state == state && alarm.standing.reason == reason {
+        return None;
+    }
+    let standing =
+        Standing { state, reason, evidence: "{}".to_owned(), since: Some(now), ..Standing::default() };
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
 }
 
@@ -171,11 +196,11 @@ fn evidence(alarm: &Alarm, watch: &Watch, recent: &[f64], now: Timestamp) -> Str
 }
 
 /// How an alarm is by the states of others, if that is another state.
-fn combine(view: &State, alarm: &Alarm, now: Timestamp) -> Option<Transition> {
+fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestamp) -> Option<Transition> {
     let Subject::Alarms(rule) = &alarm.subject else { return None };
-    let parsed = Rule::parse(rule, view.scope()).ok()?;
-    let state = |name: &str| view.cloudwatch().alarm(name).map(|alarm| alarm.standing.state);
-    let state = if parsed.holds(&state) { AlarmState::Alarm } else { AlarmState::Ok };
+    let Some(state) = state else {
+        return not_evaluated(alarm, "Its rule depends on a cycle of composite alarms.", now);
+    };
     if state == alarm.standing.state {
         return None;
     }

@@ -43,6 +43,13 @@ pub trait Methods<T>: Named {
     fn method(path: &str) -> Option<fn(Arc<T>, Call) -> Answering>;
 }
 
+/// Checks an encoded request before it is decoded. Middleware puts a `&'static dyn Check` into the request's extensions.
+/// It does not apply to streams of requests.
+pub trait Check: Sync {
+    /// Returns the status with which the request is rejected, if any.
+    fn check(&self, message: &[u8]) -> Result<(), Status>;
+}
+
 /// A call that waits for its answer.
 #[derive(Debug)]
 pub struct Call {
@@ -62,6 +69,9 @@ type Unary<T> = fn(&T, Request<Bytes>) -> Result<Reply<'_, Vec<u8>>, Status>;
 /// An answer that is written when it is there.
 struct Written<'a, A>(Reply<'a, A>);
 
+/// Leaves the request encoded for [`open`], and encodes responses of type `M`.
+struct Unopened<M>(PhantomData<M>);
+
 /// A method that is called once.
 struct Once<F>(Option<F>);
 
@@ -70,6 +80,9 @@ const ONE: &str = "a call has one request";
 
 /// Reads the message of a request.
 pub(crate) fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    if let Some(check) = request.extensions().get::<&'static dyn Check>() {
+        check.check(request.get_ref())?;
+    }
     let message = read(request.get_ref())?;
     Ok(request.map(|_| message))
 }
@@ -153,7 +166,11 @@ impl Call {
         R: Future<Output = Result<Response<A>, Status>> + Send + 'static,
         F: FnOnce(Request<Q>) -> R + Send + 'static,
     {
-        let mut grpc = self.grpc(Typed::<M, Q>::new());
+        let mut grpc = self.grpc(Unopened::<M>(PhantomData));
+        let method = move |request: Request<Bytes>| {
+            let responding = open(request).map(method);
+            async move { responding?.await }
+        };
         Box::pin(async move { Ok(grpc.server_streaming(Once(Some(method)), self.request).await) })
     }
 
@@ -184,6 +201,23 @@ impl Call {
 
     fn grpc<C: Codec>(&self, codec: C) -> Grpc<C> {
         Grpc::new(codec).apply_max_message_size_config(self.limits.decoding, self.limits.encoding)
+    }
+}
+
+// === impl Unopened ===
+
+impl<M: Portable> Codec for Unopened<M> {
+    type Encode = M;
+    type Decode = Bytes;
+    type Encoder = Typed<M, ()>;
+    type Decoder = Whole;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        Typed::new()
+    }
+
+    fn decoder(&mut self) -> Whole {
+        Whole
     }
 }
 

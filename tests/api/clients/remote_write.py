@@ -88,3 +88,16 @@ for sent, headers, status, words in [
 ]:
     got = send(sent, headers)
     assert got[0] == status and words in got[1], (got, status, words)
+
+# An invalid series does not take the rest of its batch with it.
+for place, (labels, value, status) in enumerate([
+    ({"text": "select 1\nfrom t"}, 1.0, 204),
+    ({"text": "x" * 2000}, 1.0, 400),
+    ({f"label{n}": "x" for n in range(31)}, 1.0, 400),
+    ({}, 1e300, 400),
+]):
+    got = send(packed(series({"__name__": "odd", **labels}, value) + series({"__name__": f"plain{place}"}, 1.0)), right)
+    assert got[0] == status, (got, labels)
+    assert watch.list_metrics(Namespace="Prometheus", MetricName=f"plain{place}")["Metrics"], labels
+[odd] = watch.list_metrics(Namespace="Prometheus", MetricName="odd")["Metrics"]
+assert odd["Dimensions"] == [{"Name": "text", "Value": r"select 1\nfrom t"}], odd

@@ -9,6 +9,8 @@ use berth_proto::ec2::v1 as pb;
 
 /// Source: EC2 API, `Filter.Values`.
 const VALUES: usize = 200;
+/// Of one value. Matching a pattern takes its length times that of the text.
+const VALUE_BYTES: usize = 1_024;
 const PAGE: i32 = 1_000;
 
 /// What a request says of it.
@@ -98,6 +100,11 @@ fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
     }
     if filter.values.is_empty() {
         return Err(ApiError::invalid(format!("The filter '{name}' has no values")));
+    }
+    if filter.values.iter().any(|value| value.len() > VALUE_BYTES) {
+        return Err(ApiError::invalid(format!(
+            "The filter '{name}' has a value of more than {VALUE_BYTES} bytes"
+        )));
     }
     if filter.values.len() > VALUES {
         return Err(ApiError::invalid(format!("The filter '{name}' has more than {VALUES} values")));

@@ -27,7 +27,7 @@ pub fn read(message: Index, document: &[u8]) -> Result<Vec<u8>, Mistake> {
     if document.is_empty() {
         return Ok(bytes);
     }
-    let value = serde_json::from_slice(document).map_err(|error| Mistake::Malformed(error.to_string()))?;
+    let value = crate::document::json(document).map_err(|error| Mistake::Malformed(error.to_string()))?;
     Reader { schema: Schema::get(), path: String::new() }.message(message, &value, &mut bytes)?;
     Ok(bytes)
 }

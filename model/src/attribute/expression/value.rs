@@ -8,6 +8,7 @@ use time::format_description::well_known::{Iso8601, Rfc3339};
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 
 use super::{Comparison, Pattern, Subject, Value};
+use crate::limits::REGEX_DEPTH;
 use crate::time::Timestamp;
 
 /// Bytes that one compiled pattern may take; a larger one is refused.
@@ -71,7 +72,7 @@ impl Pattern {
     /// Compiles a pattern that has to match the whole of a value.
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let whole = format!("^(?:{text})$");
-        let regex = RegexBuilder::new(&whole).size_limit(PATTERN_BYTES).build();
+        let regex = RegexBuilder::new(&whole).size_limit(PATTERN_BYTES).nest_limit(REGEX_DEPTH).build();
         let regex = regex.map_err(|error| {
             if matches!(error, regex::Error::CompiledTooBig(_)) {
                 return "the pattern is too large".to_owned();

@@ -1,6 +1,6 @@
 //! The functions of metric math.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Expression, Mistake, Named, Scope, Series, Value, series_of};
@@ -27,18 +27,22 @@ pub(super) fn call(name: &str, arguments: &[Expression], scope: &Scope<'_>) -> R
         ("SLICE", [list, from, rest @ ..]) => {
             let until = rest.first().map(|until| number(until, scope)).transpose()?;
             let list = series_of(list.value(scope)?);
-            let taken = list.into_iter().skip(place(number(from, scope)?));
+            let from = place(number(from, scope)?);
+            let taken = list.into_iter().skip(from);
             Ok(Value::List(match until {
-                Some(until) => taken.take(place(until).saturating_sub(place(number(from, scope)?))).collect(),
+                Some(until) => taken.take(place(until).saturating_sub(from)).collect(),
                 None => taken.collect(),
             }))
         }
         ("SORT", [list, Expression::Name(by), Expression::Name(order), rest @ ..]) => {
-            let mut list = series_of(list.value(scope)?);
+            scope.needs_whole_range.set(true);
+            let list = series_of(list.value(scope)?);
             let key = |named: &Named| {
                 aggregate(by, &mut named.series.values().copied()).unwrap_or(f64::NEG_INFINITY)
             };
-            list.sort_by(|a, b| key(a).total_cmp(&key(b)));
+            let mut keyed: Vec<_> = list.into_iter().map(|named| (key(&named), named)).collect();
+            keyed.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let mut list: Vec<Named> = keyed.into_iter().map(|(_, named)| named).collect();
             if order.eq_ignore_ascii_case("DESC") {
                 list.reverse();
             }
@@ -77,12 +81,25 @@ fn metrics(arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake
         [Expression::Text(part)] => part,
         _ => return Err(unknown("METRICS")),
     };
+    scope.budget.charge(scope.metrics.len())?;
     let ids = scope.metrics.iter().filter(|id| id.contains(part));
     Ok(Value::List(ids.filter_map(|id| scope.known.get(id).cloned()).flat_map(series_of).collect()))
 }
 
+/// Whether the result of a function at one time depends only on its argument at that time.
+fn is_pointwise(name: &str, argument: &Value) -> bool {
+    match name {
+        "ABS" | "CEIL" | "FLOOR" | "LOG" | "LOG10" | "PERIOD" | "METRIC_COUNT" | "TIME_SERIES" => true,
+        "SUM" | "AVG" | "MIN" | "MAX" | "STDDEV" | "FIRST" | "LAST" => matches!(argument, Value::List(_)),
+        _ => false,
+    }
+}
+
 /// Functions of one value.
 fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake> {
+    if !is_pointwise(name, &value) {
+        scope.needs_whole_range.set(true);
+    }
     let each = |compute: &dyn Fn(&Series) -> Series| {
         let map = |named: Named| Named { series: compute(&named.series), label: named.label };
         Ok(match value.clone() {
@@ -150,6 +167,7 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
         },
         "TIME_SERIES" => match &value {
             Value::Number(number) => {
+                require_full(1, scope)?;
                 let series = times(scope).map(|at| (at, *number)).collect();
                 Ok(Value::Series(Named { label: String::new(), series }))
             }
@@ -157,6 +175,13 @@ fn of_one(name: &str, value: Value, scope: &Scope<'_>) -> Result<Value, Mistake>
         },
         _ => Err(unknown(name)),
     }
+}
+
+/// Checks that the budget allows for `count` series without gaps.
+fn require_full(count: usize, scope: &Scope<'_>) -> Result<(), Mistake> {
+    let (from, until) = scope.range;
+    let points = until.since(from).as_secs() / scope.period.as_secs().max(1);
+    Ok(scope.budget.require(usize::try_from(points).unwrap_or(usize::MAX).saturating_mul(count))?)
 }
 
 /// Every time at which there can be a figure.
@@ -176,13 +201,14 @@ fn steps(series: &Series, compute: impl Fn(f64, Duration) -> Option<f64>) -> Ser
 
 /// One series of several, time by time. A figure that is missing counts where all are counted.
 fn across(name: &str, list: &[Named]) -> Series {
-    // Each once, however many series have it.
-    let times: BTreeSet<&Timestamp> = list.iter().flat_map(|named| named.series.keys()).collect();
-    let at = |time| {
-        let mut figures = list.iter().filter_map(|named| named.series.get(time)).copied();
-        aggregate(name, &mut figures)
-    };
-    times.into_iter().filter_map(|time| Some((*time, at(time)?))).collect()
+    let mut by_time: BTreeMap<Timestamp, Vec<f64>> = BTreeMap::new();
+    for (at, value) in list.iter().flat_map(|named| &named.series) {
+        by_time.entry(*at).or_default().push(*value);
+    }
+    by_time
+        .into_iter()
+        .filter_map(|(at, values)| Some((at, aggregate(name, &mut values.into_iter())?)))
+        .collect()
 }
 
 /// One figure of several; none of none.
@@ -201,30 +227,40 @@ fn aggregate(name: &str, figures: &mut dyn Iterator<Item = f64>) -> Option<f64> 
 
 /// Puts figures where there are none.
 fn fill(value: &Value, with: &Expression, scope: &Scope<'_>) -> Result<Value, Mistake> {
+    let word = if let Expression::Name(word) = with { word.as_str() } else { "" };
+    // Evaluated once; an error in it only matters where there is a gap.
+    let constant = (!matches!(word, "REPEAT" | "LINEAR")).then(|| number(with, scope));
+    if constant.is_none() {
+        scope.needs_whole_range.set(true);
+    }
+    require_full(value.series().len(), scope)?;
     let fill_one = |named: &Named| -> Result<Named, Mistake> {
         let filled = |at: Timestamp| -> Result<Option<f64>, Mistake> {
             if let Some(known) = named.series.get(&at) {
                 return Ok(Some(*known));
             }
+            if let Some(constant) = &constant {
+                return constant.clone().map(Some);
+            }
             let before = named.series.range(..at).next_back();
             let after = named.series.range(at..).next();
-            let word = if let Expression::Name(word) = with { word.as_str() } else { "" };
             Ok(if word == "REPEAT" {
                 before.map(|(_, value)| *value)
-            } else if word == "LINEAR" {
+            } else {
                 before.zip(after).map(|((from, old), (to, new))| {
                     let part = at.since(*from).as_secs_f64() / to.since(*from).as_secs_f64();
                     old + (new - old) * part
                 })
-            } else {
-                Some(number(with, scope)?)
             })
         };
-        let mut series = Series::new();
+        let mut series = Vec::new();
         for at in times(scope) {
-            series.extend(filled(at)?.map(|value| (at, value)));
+            match filled(at)? {
+                Some(value) => series.push((at, value)),
+                None => scope.budget.charge(1)?,
+            }
         }
-        Ok(Named { label: named.label.clone(), series })
+        Ok(Named { label: named.label.clone(), series: series.into_iter().collect() })
     };
     Ok(match value {
         Value::Series(series) => Value::Series(fill_one(series)?),

@@ -2,6 +2,8 @@
 
 /// How deep an expression may go.
 const DEPTH: usize = 32;
+/// The API accepts 2,048 characters. Earlier versions stored longer expressions, which keep working up to this length.
+const STORED_LENGTH: usize = 8_192;
 
 /// A text as a tree.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,8 +18,8 @@ pub enum Expression {
     List(Vec<Expression>),
     /// A sign before it.
     Minus(Box<Expression>),
-    /// Two and what is between them.
-    Binary(Operator, Box<Expression>, Box<Expression>),
+    /// Operands of equal precedence, applied from left to right. A list, so that a long sum does not deepen the tree.
+    Chain(Box<Expression>, Vec<(Operator, Expression)>),
     /// A function with its arguments.
     Call(String, Vec<Expression>),
 }
@@ -55,8 +57,17 @@ pub enum Operator {
 
 /// A text is no expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Error in expression at {0:?}")]
-pub struct NoExpression(String);
+pub enum NoExpression {
+    /// A syntax error, with the text that follows it.
+    #[error("Error in expression at {0:?}")]
+    Syntax(String),
+    /// Too many nested parentheses, signs or functions.
+    #[error("Error in expression: it is nested more than {DEPTH} levels deep")]
+    TooDeep,
+    /// Too many characters.
+    #[error("Error in expression: it has {0} characters, and the limit is 2048")]
+    TooLong(usize),
+}
 
 /// From what binds least to what binds most.
 const LEVELS: [&[(&str, Operator)]; 6] = [
@@ -112,9 +123,35 @@ impl Operator {
 impl Expression {
     /// Reads a text.
     pub fn parse(text: &str) -> Result<Self, NoExpression> {
+        let length = text.chars().count();
+        if length > STORED_LENGTH {
+            return Err(NoExpression::TooLong(length));
+        }
         let mut parser = Parser { rest: text, depth: 0 };
         let expression = parser.level(0)?;
         if parser.rest.trim().is_empty() { Ok(expression) } else { parser.wrong() }
+    }
+
+    /// The names that it refers to, with repetitions.
+    pub fn names(&self) -> Vec<&str> {
+        let (mut names, mut open) = (Vec::new(), vec![self]);
+        while let Some(expression) = open.pop() {
+            match expression {
+                Self::Number(_) | Self::Text(_) => {}
+                Self::Name(name) => names.push(name.as_str()),
+                // The second and third arguments are keywords, in any case.
+                Self::Call(name, items) if name == "SORT" => {
+                    open.extend(items.first().into_iter().chain(items.get(3)))
+                }
+                Self::List(items) | Self::Call(_, items) => open.extend(items),
+                Self::Minus(inner) => open.push(inner),
+                Self::Chain(first, rest) => {
+                    open.push(first);
+                    open.extend(rest.iter().map(|(_, operand)| operand));
+                }
+            }
+        }
+        names
     }
 }
 
@@ -122,7 +159,7 @@ impl Expression {
 
 impl<'a> Parser<'a> {
     fn wrong<T>(&self) -> Result<T, NoExpression> {
-        Err(NoExpression(self.rest.trim().chars().take(40).collect()))
+        Err(NoExpression::Syntax(self.rest.trim().chars().take(40).collect()))
     }
 
     /// Takes a sign or a word, if it is next.
@@ -138,18 +175,17 @@ impl<'a> Parser<'a> {
 
     fn level(&mut self, level: usize) -> Result<Expression, NoExpression> {
         let Some(operators) = LEVELS.get(level) else { return self.signed() };
-        let mut expression = self.level(level + 1)?;
+        let (first, mut rest) = (self.level(level + 1)?, Vec::new());
         while let Some((_, operator)) = operators.iter().find(|(sign, _)| self.take(sign)) {
-            expression =
-                Expression::Binary(*operator, Box::new(expression), Box::new(self.level(level + 1)?));
+            rest.push((*operator, self.level(level + 1)?));
         }
-        Ok(expression)
+        Ok(if rest.is_empty() { first } else { Expression::Chain(Box::new(first), rest) })
     }
 
     fn signed(&mut self) -> Result<Expression, NoExpression> {
         self.depth += 1;
         if self.depth > DEPTH {
-            return self.wrong();
+            return Err(NoExpression::TooDeep);
         }
         let expression = if self.take("-") {
             self.signed().map(|inner| Expression::Minus(Box::new(inner)))

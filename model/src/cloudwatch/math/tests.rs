@@ -26,6 +26,8 @@ fn compute(text: &str) -> Result<Value, String> {
         range: (at(0), at(4)),
         period: Duration::from_secs(60),
         search: &search,
+        budget: &Budget::new(10_000),
+        needs_whole_range: &Cell::new(false),
     };
     let expression = Expression::parse(text).map_err(|error| error.to_string())?;
     expression.value(&scope).map_err(|error| error.to_string())

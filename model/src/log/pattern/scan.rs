@@ -3,6 +3,7 @@
 use regex::{Regex, RegexBuilder};
 
 use super::Invalid;
+use crate::limits::REGEX_DEPTH;
 
 /// What a regular expression may take, compiled; a larger one is refused.
 const REGEX_BYTES: usize = 1 << 18;
@@ -97,7 +98,8 @@ impl<'a> Scanner<'a> {
             return Err(self.invalid("a % that is not closed".to_owned()));
         };
         self.at += end + 2;
-        let compiled = RegexBuilder::new(&rest[..end]).size_limit(REGEX_BYTES).build();
+        let compiled =
+            RegexBuilder::new(&rest[..end]).size_limit(REGEX_BYTES).nest_limit(REGEX_DEPTH).build();
         compiled.map_err(|_| {
             self.at = begin;
             self.invalid("a regular expression that cannot be used".to_owned())

@@ -225,3 +225,75 @@ fn actions_wait_for_the_alarm_that_keeps_them_back() {
         assert_eq!(acted, expected, "{turns:?} {well:?}");
     }
 }
+
+fn with_expression(text: &str) -> Subject {
+    let Subject::Figures(watch) = queue_is_long() else { unreachable!() };
+    let query = berth_proto::cloudwatch::v1::MetricDataQuery {
+        id: Some("e".to_owned()),
+        expression: Some(text.to_owned()),
+        period: Some(60),
+        ..Default::default()
+    };
+    Subject::Figures(Watch { of: Figures::Math(vec![Wire::new(query)]), ..watch })
+}
+
+fn standing<'a>(machine: &'a Machine, name: &str) -> &'a Standing {
+    &machine.state.cloudwatch().alarm(name).unwrap().standing
+}
+
+#[test]
+fn a_stored_alarm_that_cannot_be_evaluated_says_why_and_others_go_on() {
+    let mut machine = Machine::new();
+    let sum = |terms| with_expression(&format!("TIME_SERIES(0){}", "+1".repeat(terms)));
+    machine.must(alarm("huge", sum(10_000), None));
+    machine.must(alarm("large", sum(2_000), None));
+    machine.must(alarm("one", Subject::Alarms("NOT ALARM(other)".to_owned()), None));
+    machine.must(alarm("other", Subject::Alarms("ALARM(one)".to_owned()), None));
+    settle(&mut machine, 0.0);
+    assert_eq!(standing(&machine, "large").state, AlarmState::Alarm);
+    for (name, cause) in [("huge", "20014 characters, and the limit is 2048"), ("one", "a cycle")] {
+        let Standing { state, reason, .. } = standing(&machine, name);
+        assert_eq!(*state, AlarmState::InsufficientData);
+        assert!(reason.starts_with("The alarm is not evaluated.") && reason.contains(cause), "{reason}");
+    }
+    assert!(plan(&machine.state, &Always(0.0), machine.now, &mut Ids::from_seed(1)).is_quiet());
+}
+
+#[test]
+fn a_panic_affects_one_alarm_until_it_can_be_evaluated_again() {
+    struct Broken;
+    impl Source for Broken {
+        fn points(&self, _: &Metric, _: &str, _: Timestamp, _: Timestamp) -> Vec<Point> {
+            panic!("a defect")
+        }
+
+        fn metrics(&self, _: Option<&str>) -> Vec<Metric> {
+            Vec::new()
+        }
+    }
+    let mut machine = Machine::new();
+    machine.must(alarm("broken", queue_is_long(), None));
+    machine.must(alarm("fine", with_expression("TIME_SERIES(60)"), None));
+    for command in plan(&machine.state, &Broken, machine.now, &mut Ids::from_seed(1)).commands {
+        machine.must(command);
+    }
+    assert_eq!(states(&machine), [AlarmState::InsufficientData, AlarmState::Alarm]);
+    assert!(standing(&machine, "broken").reason.contains("Internal error"));
+    settle(&mut machine, f64::NAN);
+    assert!(standing(&machine, "broken").reason.starts_with("Insufficient Data"));
+}
+
+#[test]
+fn a_long_chain_of_composite_alarms_is_walked_once() {
+    let mut machine = Machine::new();
+    machine.must(alarm("0", Subject::Alarms("TRUE".to_owned()), None));
+    // There are 2^150 paths from the last to the first.
+    for below in 0..150 {
+        let rule = format!("ALARM({below}) AND NOT OK({below})");
+        machine.must(alarm(&(below + 1).to_string(), Subject::Alarms(rule), None));
+    }
+    settle(&mut machine, 0.0);
+    assert_eq!(states(&machine), [AlarmState::Alarm; 151]);
+    let reaches = |wanted| machine.state.cloudwatch().reaches(&["150"], wanted, machine.state.scope());
+    assert!(reaches("0") && !reaches("another"));
+}

@@ -87,7 +87,7 @@ pub fn put_composite(
     if let Some(lost) = children.iter().find(|name| view.cloudwatch().alarm(name).is_none()) {
         return Err(invalid(format!("AlarmRule names the alarm {lost}, which is not there.")));
     }
-    if leads_to(view, &children, request.alarm_name(), 0) {
+    if view.cloudwatch().reaches(&children, request.alarm_name(), view.scope()) {
         return Err(invalid("AlarmRule would have the alarm follow itself."));
     }
     let spec = pb::MetricAlarm {
@@ -123,19 +123,6 @@ fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Op
             "ActionsSuppressor, ActionsSuppressorWaitPeriod and ActionsSuppressorExtensionPeriod are given together.",
         )),
     }
-}
-
-/// Whether an alarm is among these, or among those that they look at.
-fn leads_to(view: &State, names: &[&str], wanted: &str, depth: usize) -> bool {
-    depth < CHILDREN
-        && names.iter().any(|name| {
-            *name == wanted
-                || match view.cloudwatch().alarm(name).map(|alarm| &alarm.subject) {
-                    Some(Subject::Alarms(rule)) => Rule::parse(rule, view.scope())
-                        .is_ok_and(|rule| leads_to(view, &rule.alarms(), wanted, depth + 1)),
-                    Some(Subject::Figures(_)) | None => false,
-                }
-        })
 }
 
 fn accept(

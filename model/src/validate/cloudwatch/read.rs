@@ -5,15 +5,15 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 
 use super::{check_names, combination, invalid, missing};
-use crate::cloudwatch::math::Named;
 use crate::cloudwatch::metric::{KEPT, Metric, Source, Statistic, floor, fold};
+use crate::cloudwatch::page::{Cursor, Pages, Part, Scan};
 use crate::cloudwatch::query::{self, Range};
 use crate::cloudwatch::search::MOST;
-use crate::error::ApiError;
+use crate::error::{ApiError, Exception};
+use crate::limits::{METRIC_QUERIES, POINTS_PER_REQUEST};
 use crate::time::Timestamp;
 
-/// Queries and figures of one answer.
-const QUERIES: usize = 500;
+/// Data points of one page.
 const FIGURES: usize = 100_800;
 /// Figures of one metric, for GetMetricStatistics.
 const DATAPOINTS: u128 = 1_440;
@@ -40,68 +40,58 @@ pub fn figures(
     // Before and after there is nothing, of which functions would make a figure for each minute.
     range.from = range.from.max(now.minus(KEPT));
     range.until = range.until.min(now.plus(KEPT));
-    if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > QUERIES {
-        return Err(invalid(format!("MetricDataQueries has 1 to {QUERIES} elements.")));
+    if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > METRIC_QUERIES {
+        return Err(invalid(format!("MetricDataQueries has 1 to {METRIC_QUERIES} elements.")));
     }
     let queries = query::parse(&request.metric_data_queries).map_err(invalid)?;
-    let ascending = match request.scan_by() {
-        "" | "TimestampDescending" => false,
-        "TimestampAscending" => true,
+    let scan = match request.scan_by() {
+        "" | "TimestampDescending" => Scan::Descending,
+        "TimestampAscending" => Scan::Ascending,
         other => {
             return Err(invalid(format!(
                 "ScanBy is TimestampDescending or TimestampAscending, not {other:?}."
             )));
         }
     };
-    let most =
-        request.max_datapoints.and_then(|most| usize::try_from(most).ok()).unwrap_or(FIGURES).min(FIGURES);
-    let (mut left, mut results, mut messages) = (most, Vec::new(), Vec::new());
-    let answers = query::answer(&queries, source, range);
-    for id in answers.cut {
+    let size = request
+        .max_datapoints
+        .and_then(|most| usize::try_from(most).ok())
+        .unwrap_or(FIGURES)
+        .clamp(1, FIGURES);
+    let cursor = match request.next_token() {
+        "" => None,
+        token => Some(Cursor::parse(token).ok_or_else(|| {
+            ApiError::new(Exception::InvalidNextToken, "Invalid NextToken. Use that of the previous page.")
+        })?),
+    };
+    let pages = Pages { queries: &queries, source, range, scan, size, budget: POINTS_PER_REQUEST };
+    let page = pages.page(cursor).map_err(invalid)?;
+    let mut messages = Vec::new();
+    for id in page.cut {
         let text =
             format!("The search of {id} found more than {MOST} metrics: the first {MOST} are looked at.");
         messages.push(message("MaxMetricsExceeded", text));
     }
-    for (query, answer) in answers.all.into_iter().filter(|(query, _)| query.is_returned) {
-        match answer {
-            Ok(list) => {
-                results.extend(list.into_iter().map(|named| result(&query.id, named, ascending, &mut left)));
-            }
-            Err(mistake) => return Err(invalid(format!("{mistake} (query {})", query.id))),
-        }
-    }
-    Ok(pb::GetMetricDataResponse { metric_data_results: results, next_token: None, messages })
+    Ok(pb::GetMetricDataResponse {
+        metric_data_results: page.parts.into_iter().map(result).collect(),
+        next_token: page.next.map(|cursor| cursor.to_string()),
+        messages,
+    })
 }
 
 fn message(code: &str, text: String) -> pb::MessageData {
     pb::MessageData { code: Some(code.to_owned()), value: Some(text) }
 }
 
-/// As many of the figures as there is room for.
-fn result(id: &str, named: Named, ascending: bool, left: &mut usize) -> pb::MetricDataResult {
-    let all = named.series.len();
-    let mut figures: Vec<(Timestamp, f64)> = named.series.into_iter().collect();
-    if !ascending {
-        figures.reverse();
-    }
-    figures.truncate(*left);
-    *left -= figures.len();
-    let is_whole = figures.len() == all;
+fn result(part: Part<'_>) -> pb::MetricDataResult {
+    let more = || message("MaxDatapointsExceeded", "Use NextToken to get the remaining data points.".into());
     pb::MetricDataResult {
-        id: Some(id.to_owned()),
-        label: Some(named.label),
-        timestamps: figures.iter().map(|(at, _)| at.to_message()).collect(),
-        values: figures.iter().map(|(_, value)| *value).collect(),
-        status_code: Some(if is_whole { "Complete" } else { "PartialData" }.to_owned()),
-        messages: (!is_whole)
-            .then(|| {
-                message(
-                    "MaxDatapointsExceeded",
-                    "Ask for a shorter time or a longer period to see all.".into(),
-                )
-            })
-            .into_iter()
-            .collect(),
+        id: Some(part.id.to_owned()),
+        label: Some(part.label),
+        timestamps: part.points.iter().map(|(at, _)| at.to_message()).collect(),
+        values: part.points.iter().map(|(_, value)| *value).collect(),
+        status_code: Some(if part.is_complete { "Complete" } else { "PartialData" }.to_owned()),
+        messages: (!part.is_complete).then(more).into_iter().collect(),
     }
 }
 

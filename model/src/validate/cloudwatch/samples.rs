@@ -32,13 +32,22 @@ pub struct Datum {
     pub point: Point,
 }
 
-/// PutMetricData. One that is wrong makes the whole call fail.
-pub fn put(request: &pb::PutMetricDataRequest, now: Timestamp) -> Result<Vec<Datum>, ApiError> {
+/// Whether only Berth itself publishes to this namespace.
+pub fn is_built_in(namespace: &str) -> bool {
+    OWN.iter().any(|own| namespace.starts_with(own))
+}
+
+/// PutMetricData. One invalid item fails the whole call, unless the request has `keep_valid`: then the first error is
+/// returned beside the valid items.
+pub fn put(
+    request: &pb::PutMetricDataRequest,
+    now: Timestamp,
+) -> Result<(Vec<Datum>, Option<ApiError>), ApiError> {
     let namespace = request.namespace();
     if namespace.is_empty() {
         return Err(missing("Namespace"));
     }
-    if OWN.iter().any(|own| namespace.starts_with(own)) {
+    if is_built_in(namespace) {
         return Err(invalid(format!("The namespace {namespace} is not for metrics of one's own.")));
     }
     if !request.entity_metric_data.is_empty() {
@@ -53,7 +62,15 @@ pub fn put(request: &pb::PutMetricDataRequest, now: Timestamp) -> Result<Vec<Dat
             request.metric_data.len()
         )));
     }
-    request.metric_data.iter().map(|datum| read(namespace, datum, now)).collect()
+    let (mut valid, mut first_error) = (Vec::new(), None);
+    for datum in &request.metric_data {
+        match read(namespace, datum, now) {
+            Ok(datum) => valid.push(datum),
+            Err(error) if request.keep_valid() => first_error = first_error.or(Some(error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((valid, first_error))
 }
 
 fn read(namespace: &str, datum: &pb::MetricDatum, now: Timestamp) -> Result<Datum, ApiError> {
@@ -143,7 +160,7 @@ mod tests {
                 metric_data: vec![datum],
                 ..pb::PutMetricDataRequest::default()
             };
-            super::put(&request, now).map(|data| data[0].point.stats)
+            super::put(&request, now).map(|(valid, _)| valid[0].point.stats)
         };
         let empty = pb::MetricDatum::default;
         assert_eq!(put(pb::MetricDatum { value: Some(3.0), ..empty() }), Ok(Stats::of(3.0, 1.0)));

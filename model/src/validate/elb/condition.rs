@@ -6,7 +6,7 @@ use berth_proto::elb::v2 as pb;
 use regex::RegexBuilder;
 
 use crate::error::ApiError;
-use crate::limits::{EXPRESSION_BYTES, VALUES_PER_RULE, WILDCARDS_PER_RULE};
+use crate::limits::{EXPRESSION_BYTES, REGEX_DEPTH, VALUES_PER_RULE, WILDCARDS_PER_RULE};
 use crate::network::Block;
 
 /// Characters of one value. Source: ELB API, `RuleCondition`.
@@ -153,7 +153,7 @@ fn check(field: &str, named: &Named) -> Result<(), ApiError> {
 
 /// Proxies read it with the same library and the same bound.
 fn check_expression(expression: &str) -> Result<(), ApiError> {
-    let read = RegexBuilder::new(expression).size_limit(EXPRESSION_BYTES).build();
+    let read = RegexBuilder::new(expression).size_limit(EXPRESSION_BYTES).nest_limit(REGEX_DEPTH).build();
     read.map(drop).map_err(|error| {
         ApiError::invalid(format!("The regular expression '{expression}' cannot be used: {error}"))
     })

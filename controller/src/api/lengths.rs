@@ -1,0 +1,77 @@
+//! Enforces the maximum lengths of AWS's API models, and Berth's limits on the size and depth of a request.
+//!
+//! Every protocol reaches the handlers as protobuf, so this is the one place for all of them. It reads the encoded
+//! request: nothing oversized is decoded. Minimum lengths and patterns are left to `model::validate`.
+
+use std::sync::LazyLock;
+
+use axum::extract::Request;
+use berth_model::error::{ApiError, Exception};
+use berth_proto::rpc::server::Check;
+use tonic::Status;
+use tower::util::MapRequestLayer;
+
+mod table;
+mod walk;
+
+use table::{Operation, TABLE};
+use walk::Violation;
+
+use super::error::IntoStatus as _;
+
+/// The layer. It names the check that the server runs once the request has arrived.
+pub(super) fn layer() -> MapRequestLayer<fn(Request) -> Request> {
+    LazyLock::force(&TABLE);
+    MapRequestLayer::new(|mut request| {
+        if let Some(operation) = TABLE.operations.get(request.uri().path()) {
+            request.extensions_mut().insert::<&'static dyn Check>(operation);
+        }
+        request
+    })
+}
+
+/// Any bytes as the request of any operation: they pass or are rejected. Returns whether they passed.
+#[cfg(any(test, fuzzing))]
+pub fn fuzz(place: u16, message: &[u8]) -> bool {
+    let operation = TABLE.operations.values().nth(usize::from(place) % TABLE.operations.len());
+    operation.is_some_and(|operation| operation.check(message).is_ok())
+}
+
+// === impl Operation ===
+
+impl Check for Operation {
+    fn check(&self, message: &[u8]) -> Result<(), Status> {
+        let Err(violation) = walk::request(self, message) else { return Ok(()) };
+        let path = match &violation {
+            // The same status as the decoder's.
+            Violation::Malformed(_) | Violation::Truncated => {
+                return Err(Status::internal(violation.to_string()));
+            }
+            Violation::Length { path, .. } => path.as_str(),
+            Violation::TooLarge(_) | Violation::TooDeep => "",
+        };
+        Err(ApiError::new(exception(self, path), violation.to_string()).into_status())
+    }
+}
+
+/// The exception that the service's own validation uses for this member.
+fn exception(operation: &Operation, path: &str) -> Exception {
+    match (operation.package.as_str(), path) {
+        ("iam", "AssumeRolePolicyDocument" | "PolicyDocument") => Exception::LimitExceeded,
+        ("ssm", "Labels") if operation.name == "LabelParameterVersion" => {
+            Exception::ParameterVersionLabelLimitExceeded
+        }
+        ("discovery", "Attributes") if operation.name == "UpdateServiceAttributes" => {
+            Exception::NameAttributesLimitExceeded
+        }
+        ("acm", _) if path.starts_with("Tags") => Exception::InvalidParameter,
+        ("acm" | "autoscaling" | "ssm", _) => Exception::Validation,
+        ("cloudwatch", _) => Exception::InvalidParameterValue,
+        ("discovery", _) => Exception::InvalidInput,
+        // The query protocol renames it to ValidationError.
+        _ => Exception::InvalidParameter,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,148 @@
+//! Measures a JSON, CBOR or YAML document before it is built in memory, where it can be hundreds of times larger.
+
+use std::fmt;
+
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
+};
+use serde_json::Value;
+
+use crate::limits::{REQUEST_BYTES, REQUEST_STRUCTURES, REQUEST_VALUES};
+
+/// Opening brackets in YAML. The scanner's time grows with the square of their depth.
+const YAML_BRACKETS: usize = 500;
+
+/// The size of a document so far. Deserializing one keeps nothing, and fails at a limit; the libraries limit the depth.
+#[derive(Debug, Default)]
+pub(crate) struct Size {
+    structures: usize,
+    values: usize,
+    /// Of strings. Only YAML's aliases can make this larger than the request.
+    bytes: usize,
+}
+
+/// A document exceeds a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("The request has more than {0} {1}")]
+pub(crate) struct TooLarge(usize, &'static str);
+
+/// Parses JSON within the limits.
+pub(crate) fn json(bytes: &[u8]) -> Result<Value, serde_json::Error> {
+    // A shorter document cannot reach a limit.
+    if bytes.len() > 2 * REQUEST_STRUCTURES {
+        serde_json::from_slice::<Size>(bytes)?;
+    }
+    serde_json::from_slice(bytes)
+}
+
+/// Parses YAML within the limits, with its aliases expanded.
+pub fn yaml(text: &str) -> Result<Value, serde_yaml_ng::Error> {
+    if text.matches(['[', '{']).count() > YAML_BRACKETS {
+        return Err(Error::custom(TooLarge(YAML_BRACKETS, "opening brackets in YAML")));
+    }
+    serde_yaml_ng::from_str::<Size>(text)?;
+    serde_yaml_ng::from_str(text)
+}
+
+// === impl Size ===
+
+impl Size {
+    pub(crate) fn add_structure(&mut self) -> Result<(), TooLarge> {
+        self.structures += 1;
+        within(self.structures, REQUEST_STRUCTURES, "structures")
+    }
+
+    pub(crate) fn add_value(&mut self) -> Result<(), TooLarge> {
+        self.values += 1;
+        within(self.values, REQUEST_VALUES, "values")
+    }
+}
+
+fn within(count: usize, limit: usize, unit: &'static str) -> Result<(), TooLarge> {
+    if count <= limit { Ok(()) } else { Err(TooLarge(limit, unit)) }
+}
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut size = Self::default();
+        deserializer.deserialize_any(&mut size)?;
+        Ok(size)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Size {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.add_value().map_err(Error::custom)?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+/// Visitor methods for values that have been counted and hold nothing more.
+macro_rules! scalars {
+    ($($method:ident($($kind:ty)?)),*) => {
+        $(fn $method<E: Error>(self $(, _: $kind)?) -> Result<(), E> { Ok(()) })*
+    };
+}
+
+impl<'de> Visitor<'de> for &mut Size {
+    type Value = ();
+
+    scalars!(visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64));
+    scalars!(visit_i128(i128), visit_u128(u128), visit_none(), visit_unit());
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a value that JSON can represent")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        self.bytes += text.len();
+        within(self.bytes, REQUEST_BYTES, "bytes").map_err(E::custom)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while items.next_element_seed(&mut *self)?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        self.add_structure().map_err(Error::custom)?;
+        while members.next_key_seed(&mut *self)?.is_some() {
+            members.next_value_seed(&mut *self)?;
+        }
+        Ok(())
+    }
+
+    /// A tagged value of CBOR or YAML.
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<(), A::Error> {
+        tagged.variant::<IgnoredAny>()?.1.newtype_variant_seed(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_parsed_up_to_the_limits() {
+        let list = |item: &str, count| json(format!("[{}]", vec![item; count].join(",")).as_bytes());
+        assert!(list("{}", REQUEST_STRUCTURES).is_ok());
+        assert!(list("{}", REQUEST_STRUCTURES + 1).unwrap_err().to_string().contains("50000 structures"));
+        assert!(list("0", REQUEST_VALUES + 1).unwrap_err().to_string().contains("500000 values"));
+        assert!(json(&vec![b'['; 200_000]).unwrap_err().to_string().contains("recursion limit"));
+    }
+
+    #[test]
+    fn yaml_is_measured_with_its_aliases_expanded() {
+        assert_eq!(yaml("a: &a [1, ~]\nb: *a").unwrap(), serde_json::json!({"a": [1, null], "b": [1, null]}));
+        let aliases = format!("a: &a {}\nb: [{}]", "x".repeat(10_000), "*a,".repeat(1_000));
+        for (text, cause) in
+            [(aliases, "bytes"), ("[".repeat(60_000), "brackets"), ("- ".repeat(5_000), "recursion")]
+        {
+            let error = yaml(&text).unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

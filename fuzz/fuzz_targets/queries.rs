@@ -1,0 +1,8 @@
+//! Any text as metric math: evaluation is bounded, and paging does not change the result.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|text: &str| {
+    berth_model::fuzz::queries(text);
+});

@@ -1,0 +1,40 @@
+//! Bounds the work and memory of one evaluation of metric queries, counted in data points.
+//!
+//! Every intermediate result is charged. An operation whose result can be larger than its inputs checks before it allocates.
+
+use std::cell::Cell;
+
+/// What an evaluation may still compute. Once exceeded, every further charge fails.
+#[derive(Debug)]
+pub struct Budget {
+    limit: usize,
+    left: Cell<Option<usize>>,
+}
+
+/// The evaluation needs more than its budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "The queries exceed the limit of {0} computed data points. Use a shorter time range, a longer period or fewer metrics."
+)]
+pub struct Exceeded(usize);
+
+// === impl Budget ===
+
+impl Budget {
+    /// A budget of this many data points.
+    pub const fn new(limit: usize) -> Self {
+        Self { limit, left: Cell::new(Some(limit)) }
+    }
+
+    /// Takes `points` from the budget.
+    pub fn charge(&self, points: usize) -> Result<(), Exceeded> {
+        self.left.set(self.left.get().and_then(|left| left.checked_sub(points)));
+        self.left.get().map(drop).ok_or(Exceeded(self.limit))
+    }
+
+    /// Fails as [`Self::charge`] would, but takes nothing on success.
+    pub fn require(&self, points: usize) -> Result<(), Exceeded> {
+        self.left.set(self.left.get().filter(|left| *left >= points));
+        self.charge(0)
+    }
+}

@@ -1,0 +1,28 @@
+//! Topological order of things that refer to each other by name: expressions and composite alarms. It does not recurse.
+
+use std::collections::BTreeMap;
+
+/// The indexes of `graph`, each after those it refers to. Unknown names are ignored. Whatever depends on a cycle is left out.
+pub(super) fn sort(graph: &[(&str, Vec<&str>)]) -> Vec<usize> {
+    let indexes: BTreeMap<&str, usize> = graph.iter().map(|(name, _)| *name).zip(0..).collect();
+    let mut waiting_for = vec![0_usize; graph.len()];
+    let mut dependents = vec![Vec::new(); graph.len()];
+    for (index, (_, references)) in graph.iter().enumerate() {
+        for target in references.iter().filter_map(|name| indexes.get(name)) {
+            waiting_for[index] += 1;
+            dependents[*target].push(index);
+        }
+    }
+    let mut order: Vec<usize> = (0..graph.len()).filter(|index| waiting_for[*index] == 0).collect();
+    let mut next = 0;
+    while let Some(&done) = order.get(next) {
+        next += 1;
+        for &dependent in &dependents[done] {
+            waiting_for[dependent] -= 1;
+            if waiting_for[dependent] == 0 {
+                order.push(dependent);
+            }
+        }
+    }
+    order
+}

@@ -1,0 +1,61 @@
+//! Input limits: the generated table, every protocol, and data that an earlier version stored without them.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as ecs;
+use berth_tests::harness::command::output;
+use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::require_aws_clients;
+use berth_tests::harness::wait::until;
+use prost_reflect::DescriptorPool;
+
+use crate::clients::Clients;
+
+/// Packages of the schema that are not AWS services.
+const OWN: [&str; 6] = ["admin", "agent", "peer", "scheduler", "traffic", "volume"];
+
+#[test]
+fn the_table_of_lengths_matches_botocore() {
+    let Some(python) = require_aws_clients() else { return };
+    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).unwrap();
+    let mut served = Vec::new();
+    for service in pool.services() {
+        let name = service.package_name().strip_prefix("berth.").and_then(|name| name.split('.').next());
+        if let Some(package) = name.filter(|package| !OWN.contains(package)) {
+            served.extend(service.methods().map(|method| format!("{package}.{}", method.name())));
+        }
+    }
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients/length_table.py");
+    output(Command::new(python).arg(program).env("SERVED", served.join(","))).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oversized_requests_are_rejected_in_every_protocol() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    Clients::new(&python, &fleet).run("limits.py").await;
+    let tags = vec![ecs::Tag { key: Some("x".repeat(129)), value: None }];
+    let request = ecs::CreateClusterRequest { tags, ..Default::default() };
+    let status = fleet.api().clusters.create_cluster(request).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::InvalidArgument);
+    assert!(status.message().contains("'tags.1.member.key'"), "{status}");
+    fleet.finish().await;
+}
+
+/// Commit f66c109 wrote this data directory, and then crashed on the alarm `sum`, which adds 10,000 terms.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_stores_an_oversized_alarm_starts_and_can_delete_it() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/oversized-alarm.tar.gz");
+    let fleet = Fleet::builder().controllers(1).agents(0).stored_in(&stored).start().await;
+    until("the alarm says why it is not evaluated", Duration::from_secs(60), async || {
+        let alarms = fleet.berth_json(&["alarm", "list"]).await?.to_string();
+        anyhow::ensure!(alarms.contains("19999 characters, and the limit is 2048"), "no reason yet");
+        Ok(())
+    })
+    .await;
+    fleet.berth(&["alarm", "delete", "sum"]).await.unwrap();
+    assert!(!fleet.berth_json(&["alarm", "list"]).await.unwrap().to_string().contains("sum"));
+    fleet.finish().await;
+}
