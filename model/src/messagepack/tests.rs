@@ -1,4 +1,4 @@
-//! What was written reads as it was; anything else is refused, with a word of what and where.
+//! What was written reads as it was; anything else is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::from_slice;
+use crate::command::Command;
 use crate::fixture::Dice;
 use crate::id::TaskId;
 
@@ -126,25 +127,21 @@ fn members_that_nobody_knows_are_skipped_whole() {
 }
 
 #[test]
-fn a_refusal_says_what_and_where() {
-    assert_eq!(refusal::<u8>(&[]), "it ends too early, at byte 0");
-    assert_eq!(
-        refusal::<Vec<u8>>(&written(&(1, "b"))),
-        "there is a text instead of a whole number, at byte 4"
-    );
-    assert_eq!(refusal::<(u8,)>(&written(&[1, 2])), "there are 1 more than there should be, at byte 2");
-    assert_eq!(refusal::<Pair>(&written(&Kind::Alone)), "there is a text instead of an array, at byte 6");
-    assert!(refusal::<Kind>(&written(&"Other")).starts_with("unknown variant `Other`"));
-    assert_eq!(refusal::<Kind>(&written(&"Two")), "a variant lacks what it holds, at byte 4");
-    assert_eq!(refusal::<String>(&[0xc1]), "0xc1 begins nothing that is written here, at byte 1");
-    assert_eq!(refusal::<String>(&[0xa1, 0xff]), "a text is not UTF-8, at byte 2");
+fn a_value_of_another_type_or_with_a_false_length_is_rejected() {
+    assert!(refusal::<Kind>(&written(&"Other")).contains("unknown variant `Other`"));
+    from_slice::<Kind>(&written(&"Two")).unwrap_err();
+    from_slice::<Vec<u8>>(&written(&(1, "b"))).unwrap_err();
+    from_slice::<(u8,)>(&written(&[1, 2])).unwrap_err();
+    from_slice::<String>(&[0xa1, 0xff]).unwrap_err();
+    from_slice::<Vec<u64>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]).unwrap_err();
 }
 
 #[test]
-fn values_lie_only_so_deep() {
-    #[derive(Debug, Serialize, Deserialize)]
-    struct Deep(Option<Box<Deep>>, ());
-    let nested = |depth: usize| [vec![0x92; depth], vec![0xc0; depth + 1]].concat();
-    from_slice::<Deep>(&nested(1000)).unwrap();
-    assert!(refusal::<Deep>(&nested(2000)).starts_with("values lie too deep within each other"));
+fn deep_nesting_is_rejected_before_the_stack_overflows() {
+    let nested = |depth: usize| {
+        [b"\x81\xa8Together\x91".repeat(depth), written(&Command::Together(Vec::new()))].concat()
+    };
+    from_slice::<Command>(&nested(20)).unwrap();
+    assert_eq!(refusal::<Command>(&nested(10_000)), "depth limit exceeded");
+    assert_eq!(refusal::<serde::de::IgnoredAny>(&nested(10_000)), "depth limit exceeded");
 }

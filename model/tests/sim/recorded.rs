@@ -8,7 +8,6 @@
 use std::path::{Path, PathBuf};
 
 use berth_model::command::{Command, Envelope};
-use berth_model::messagepack::Reader;
 use berth_model::state::{State, invariant};
 
 use crate::fixture::{START, cluster};
@@ -39,10 +38,13 @@ fn record() -> Vec<u8> {
 /// The entries of a recording, and every member of them that this build does not know.
 fn read(bytes: &[u8]) -> (Vec<Envelope>, Vec<String>) {
     let (mut entries, mut unknown) = (Vec::new(), Vec::new());
-    let mut reader = Reader::new(bytes);
-    while !reader.rest().is_empty() {
-        let entry = serde_ignored::deserialize(&mut reader, |path| unknown.push(path.to_string()));
-        entries.push(entry.expect("this build reads what older ones wrote"));
+    let mut reader = rmp_serde::Deserializer::new(bytes);
+    while !reader.get_ref().is_empty() {
+        let decoded = Envelope::decode(reader.get_ref());
+        let entry: Result<Envelope, _> =
+            serde_ignored::deserialize(&mut reader, |path| unknown.push(path.to_string()));
+        entry.expect("the entry can be read again for its unknown members");
+        entries.push(decoded.expect("this build reads what older ones wrote"));
     }
     (entries, unknown)
 }
