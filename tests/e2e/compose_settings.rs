@@ -42,8 +42,10 @@ async fn names_secrets_and_configs_reach_the_container() {
     fleet.berth(&["apply", "-f", file.to_str().expect("UTF-8")]).await.expect("applied");
     let task = until("the task runs", LATER, async || fleet.running("shop-web", 1).await).await.remove(0);
     let run = async |script| {
-        let output =
-            fleet.berth_output(&["exec", task.task_arn(), "--", "sh", "-c", script]).await.expect("it runs");
+        let output = fleet
+            .berth_output(&["exec", "--force", task.task_arn(), "--", "sh", "-c", script])
+            .await
+            .expect("it runs");
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     };
