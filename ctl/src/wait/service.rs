@@ -76,8 +76,20 @@ pub(crate) async fn until_deployed(
     deployment: Option<&Deployment>,
     timeout: Duration,
 ) -> Result<Vec<Service>, Failure> {
-    let watch = Watch { wanted: deployment.cloned(), ..Watch::new(context.now_unix_ms(), Story::SinceNow) };
-    follow(context, session, &[name.to_owned()], timeout, vec![watch]).await
+    until_all_deployed(context, session, vec![(name.to_owned(), deployment.cloned())], timeout).await
+}
+
+/// The same for several services.
+pub(crate) async fn until_all_deployed(
+    context: &Context,
+    session: &Session,
+    services: Vec<(String, Option<Deployment>)>,
+    timeout: Duration,
+) -> Result<Vec<Service>, Failure> {
+    let watch = |wanted| Watch { wanted, ..Watch::new(context.now_unix_ms(), Story::SinceNow) };
+    let (names, watches): (Vec<_>, Vec<_>) =
+        services.into_iter().map(|(name, wanted)| (name, watch(wanted))).unzip();
+    follow(context, session, &names, timeout, watches).await
 }
 
 async fn follow(

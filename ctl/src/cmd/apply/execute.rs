@@ -1,6 +1,6 @@
 //! Executes a plan. It can stop after any request: the next plan finds what is left.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::discovery::v1::CreateHttpNamespaceRequest;
 use berth_proto::ecs::v1 as ecs;
@@ -17,7 +17,7 @@ use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refre
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::wait::WaitArgs;
-use crate::wait::service::{Story, until_stable};
+use crate::wait::service::until_all_deployed;
 
 struct Run<'a> {
     context: &'a Context,
@@ -38,7 +38,7 @@ pub(super) async fn run(
         Run { context, session, manifest, plan, waiter: Waiter::new(context, session, wait.timeout) };
     run.prepare().await?;
     run.release().await?;
-    let mut met = BTreeSet::new();
+    let (mut met, mut deployments) = (BTreeSet::new(), BTreeMap::new());
     for wanted in run.changed() {
         for needed in &wanted.depends_on {
             if !met.insert((&needed.service, needed.condition, needed.is_required)) {
@@ -51,7 +51,8 @@ pub(super) async fn run(
                 outcome => outcome?,
             }
         }
-        Box::pin(run.put(wanted)).await.map_err(|failure| about(wanted.request.service_name(), failure))?;
+        let name = wanted.request.service_name();
+        deployments.insert(name, Box::pin(run.put(wanted)).await.map_err(|failure| about(name, failure))?);
     }
     let mut servers = Vec::new();
     for wanted in &manifest.services {
@@ -67,11 +68,12 @@ pub(super) async fn run(
                 // The long grace period of Compose services would hide a failing health check from the wait below.
                 run.waiter.until(name, Condition::Healthy).await?;
             }
-            servers.push(name.to_owned());
+            // It may have been rolled back while another service was awaited.
+            servers.push((name.to_owned(), deployments.remove(name).flatten()));
         }
     }
     if !servers.is_empty() {
-        until_stable(context, session, &servers, run.waiter.remaining(), Story::SinceNow).await?;
+        until_all_deployed(context, session, servers, run.waiter.remaining()).await?;
     }
     Ok(())
 }
@@ -164,7 +166,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn put(&self, wanted: &Wanted) -> Result<(), Failure> {
+    /// Creates or updates a service, and returns its primary deployment.
+    async fn put(&self, wanted: &Wanted) -> Result<Option<ecs::Deployment>, Failure> {
         let (session, name) = (self.session, wanted.request.service_name());
         let known = self.waiter.until_not_draining(name).await?;
         let definition = self.plan.definition(session, wanted).await?;
@@ -200,7 +203,7 @@ impl Run<'_> {
                 .set(self.context, session)
                 .await?;
         }
-        Ok(())
+        Ok(result.as_ref().and_then(primary).cloned())
     }
 
     async fn update(
