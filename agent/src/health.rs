@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use berth_model::instance_health::Checks;
@@ -77,9 +78,10 @@ impl Health {
     }
 
     async fn check_runtime(&self, runtime: &dyn Runtime, pauses: &Pauses) {
+        let needs_trial = AtomicBool::new(false);
         let check = || async {
-            // One stuck container does not impair the host. A test container shows whether all of them are stuck.
-            runtime.probe().await.is_ok() && (!runtime.is_stalled() || pauses.try_container().await)
+            runtime.probe().await.is_ok()
+                && can_start(runtime.is_stalled(), &needs_trial, pauses.try_container()).await
         };
         let report = |is_impaired: bool| {
             let was_impaired = std::mem::replace(&mut self.current.lock().is_runtime_impaired, is_impaired);
@@ -127,6 +129,14 @@ impl Health {
     }
 }
 
+/// One stuck container does not impair the host: a test container shows whether all of them are stuck. The test is repeated
+/// until it passes, because a stall also ends when the stuck calls time out.
+async fn can_start(is_stalled: bool, needs_trial: &AtomicBool, trial: impl Future<Output = bool>) -> bool {
+    let passed = !(is_stalled || needs_trial.load(Ordering::Relaxed)) || trial.await;
+    needs_trial.store(!passed, Ordering::Relaxed);
+    passed
+}
+
 /// Repeats `check` for ever, and tells `report` whether the component is impaired.
 async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> F, report: impl Fn(bool)) {
     let mut successes = 0;
@@ -169,6 +179,17 @@ mod tests {
         let mut seen = seen.into_inner();
         seen.dedup();
         seen.split_off(1)
+    }
+
+    #[tokio::test]
+    async fn only_a_test_container_that_starts_ends_a_stall() {
+        let needs_trial = AtomicBool::new(false);
+        let check = |is_stalled, starts| can_start(is_stalled, &needs_trial, std::future::ready(starts));
+        assert!(check(false, false).await, "no test without a stall");
+        assert!(!check(true, false).await);
+        assert!(!check(false, false).await, "the stuck calls have only timed out");
+        assert!(check(false, true).await);
+        assert!(check(false, false).await);
     }
 
     #[tokio::test(start_paused = true)]
