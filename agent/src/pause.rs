@@ -314,10 +314,9 @@ fn name_options(task: &DesiredTask, address: Ipv4Addr) -> Option<ecs::DockerOpti
     let mut names =
         task.definition.containers.iter().find_map(|one| one.docker_options.as_ref()?.names.clone())?;
     if let Some(hostname) = &names.hostname {
-        names
-            .extra_hosts
-            .extend(names.domain_name.iter().map(|domain| format!("{hostname}.{domain}:{address}")));
-        names.extra_hosts.push(format!("{hostname}:{address}"));
+        // One line with the qualified name first, as Docker writes it: `hostname -f` reads it from there.
+        let qualified = names.domain_name.as_ref().map(|domain| format!("{hostname}.{domain} "));
+        names.extra_hosts.push(format!("{}{hostname}:{address}", qualified.unwrap_or_default()));
     }
     Some(ecs::DockerOptions { names: Some(names), ..Default::default() })
 }

@@ -15,6 +15,7 @@ services:
     command: sleep 3600
     stop_signal: SIGKILL
     hostname: front
+    domainname: shop.example
     extra_hosts: ['legacy:192.0.2.7']
     dns_search: corp.example
     dns_opt: ['timeout:3']
@@ -51,6 +52,7 @@ async fn names_secrets_and_configs_reach_the_container() {
     };
     for (script, expected) in [
         ("hostname", "front"),
+        ("hostname -f", "front.shop.example"),
         ("grep -c -e front -e '192.0.2.7.legacy' /etc/hosts", "2"),
         ("grep -c -e corp.example -e timeout:3 /etc/resolv.conf", "2"),
         ("cat /proc/sys/net/core/somaxconn", "777"),
