@@ -176,7 +176,7 @@ impl Host {
                 info!(%address, link = link.name, "acquired a virtual IP");
             }
             *times += 1;
-            if *times <= TOLD_AT_FIRST || times.is_multiple_of(TOLD_EVERY) {
+            if is_announced(*times, self.revision().is_some()) {
                 self.announce(link, address);
             }
         }
@@ -279,9 +279,23 @@ fn links() -> io::Result<Vec<Link>> {
     Ok(with_neighbours.map(link).collect())
 }
 
+/// Whether this confirmation of an address is announced. A proxy without a session does not repeat its announcement: in a
+/// partition it would draw clients away from a new holder that it cannot hear.
+fn is_announced(confirmations: u32, has_session: bool) -> bool {
+    confirmations <= TOLD_AT_FIRST || has_session && confirmations.is_multiple_of(TOLD_EVERY)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_proxy_with_a_session_repeats_its_announcement() {
+        let announced =
+            |has_session| (1..=20).filter(|count| is_announced(*count, has_session)).collect::<Vec<_>>();
+        assert_eq!(announced(true), [1, 2, 3, 10, 20]);
+        assert_eq!(announced(false), [1, 2, 3]);
+    }
 
     #[test]
     fn an_address_belongs_to_the_link_of_its_network() {
