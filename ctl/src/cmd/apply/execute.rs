@@ -16,6 +16,7 @@ use super::{network, secret, service};
 use crate::cmd::service::{Autoscale, GRACE_PERIOD_SECONDS, complete_pairs, refresh_pairs};
 use crate::context::{Context, Session};
 use crate::failure::Failure;
+use crate::view::service::primary;
 use crate::wait::WaitArgs;
 use crate::wait::service::until_all_deployed;
 
@@ -191,13 +192,13 @@ impl Run<'_> {
             request.health_check_grace_period_seconds.get_or_insert(GRACE_PERIOD_SECONDS);
         }
         request.load_balancers.extend(attached);
-        match &known {
+        let result = match &known {
             Some(known) => self.update(wanted, request, known).await?,
             None => {
                 request.client_token = Some(crate::cmd::task::client_token());
-                session.client.call(request).await?;
+                session.client.call(request).await?.service
             }
-        }
+        };
         if let Some(it) = wanted.scaling {
             Autoscale::new(name, (it.min, it.max), [it.cpu, it.memory, it.requests])
                 .set(self.context, session)
@@ -211,7 +212,7 @@ impl Run<'_> {
         wanted: &Wanted,
         request: ecs::CreateServiceRequest,
         known: &ecs::Service,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<ecs::Service>, Failure> {
         let (session, name) = (self.session, known.service_name());
         let mut scaled = Scaled::load(session, name).await?;
         if wanted.scaling.is_some() || service::had(known, "scaling") {
@@ -228,12 +229,12 @@ impl Run<'_> {
         if self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
             update.force_new_deployment = Some(true);
         }
-        session.client.call(update).await?;
+        let updated = session.client.call(update).await?.service;
         session
             .client
             .call(ecs::TagResourceRequest { resource_arn: known.service_arn.clone(), tags: request.tags })
             .await?;
-        Ok(())
+        Ok(updated)
     }
 }
 
