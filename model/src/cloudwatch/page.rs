@@ -103,10 +103,13 @@ impl<'a> Pages<'a> {
                 });
             }
         }
+        // A small result is evaluated whole each time, so that it does not end with empty pages.
+        let is_large = beyond.is_some() || left.iter().map(Series::len).sum::<usize>() > self.budget / 16;
+        let is_split = is_large && !answers.needs_whole_range;
         let next = self.merge(&mut left, &mut parts).map(|(at, series)| {
             // Twice the time that this page covers is likely to fill the next.
             let covered = at.since(start).max(start.since(at)).max(RESOLUTION);
-            Cursor { at, series, window: (!answers.needs_whole_range).then(|| covered.saturating_mul(2)) }
+            Cursor { at, series, window: is_split.then(|| covered.saturating_mul(2)) }
         });
         Ok(Page { parts, cut: answers.cut, next: next.or(beyond) })
     }
