@@ -132,7 +132,7 @@ impl World {
         let steps = [Steps::AtOnce, Steps::Canary { share: 100, pause }, Steps::Linear { share: 400, pause }];
         let shifting = Shifting { steps: *self.dice.pick(&steps), bake: pause };
         let shifting = (self.dice.percent(25) && name != WITH_PORT).then_some(shifting);
-        DeploymentSettings { breaker, early_success, hooks, alarms: None, shifting }
+        DeploymentSettings { breaker, early_success, hooks, alarms: None, shifting, at_most_one: false }
     }
 
     fn any_hook(&mut self) -> Hook {
