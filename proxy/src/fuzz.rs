@@ -21,8 +21,9 @@ pub fn pattern(pattern: &str, text: &[u8]) -> bool {
 
 /// Any frame says who has which address, or nothing.
 pub fn neighbour(frame: &[u8]) {
-    if let Some(claim) = crate::virtual_ip::arp::claim(frame) {
-        assert!(!claim.address.is_unspecified(), "{frame:?}");
+    if let Some(packet) = crate::virtual_ip::arp::parse(frame) {
+        assert_eq!(frame[28..32], packet.source.octets(), "{frame:?}");
+        assert_eq!(frame[38..42], packet.target.octets(), "{frame:?}");
     }
 }
 

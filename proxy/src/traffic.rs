@@ -135,11 +135,10 @@ impl Traffic {
         }
         drop(leaving);
         self.listen(&wanted);
-        let addresses = table.addresses.iter().filter_map(|text| text.parse().ok()).collect();
-        let assignment = Assignment { addresses, revision: table.addresses_revision };
-        self.0
-            .addresses
-            .send_if_modified(|known| std::mem::replace(known, assignment).addresses != known.addresses);
+        self.0.addresses.send_if_modified(|known| {
+            let previous = std::mem::replace(known, Assignment::of(table));
+            previous.addresses != known.addresses || previous.served != known.served
+        });
         self.0.news.notify_one();
     }
 

@@ -3,3 +3,4 @@
 pub(crate) mod address;
 pub(crate) mod arp;
 pub(crate) mod conflict;
+pub(crate) mod takeover;

@@ -70,6 +70,45 @@ async fn an_address_is_elsewhere_soon_after_its_host_is_lost() {
     fleet.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_virtual_ip_fails_over_without_controllers_and_ends_with_one_holder() {
+    if !require_hosts() {
+        return;
+    }
+    let pool = format!("--traffic-addresses {NETWORK}.200/31");
+    let fleet = Fleet::builder().controllers(1).agents(3).on_hosts().simulated().controller_flag(&pool);
+    let mut fleet = fleet.start().await;
+    let (port, _) = fleet.make_balancer_for("shop", "ip").await.expect("a load balancer");
+    let address = fleet.balancer_address("shop").await.expect("it has one").to_string();
+    let mut proxies = Vec::new();
+    for host in 0..3 {
+        proxies.push(fleet.start_proxy_beside(host).await.expect("a proxy"));
+        until("the proxy listens", SOON, async || {
+            let sockets = fleet.on_host(Member::Agent(host), &["ss", "-ltn"])?;
+            ensure!(sockets.contains(&format!(":{port} ")), "{sockets}");
+            Ok(())
+        })
+        .await;
+    }
+    let only_holder = |fleet: &Fleet, except: Option<usize>| -> Result<usize> {
+        let has_it =
+            |host| fleet.on_host(Member::Agent(host), &["ip", "address"]).expect("listed").contains(&address);
+        let holders: Vec<usize> = (0..3).filter(|host| Some(*host) != except && has_it(*host)).collect();
+        ensure!(holders.len() == 1, "held by {holders:?}");
+        Ok(holders[0])
+    };
+    let first = until("one host has the address", SOON, async || only_holder(&fleet, None)).await;
+    fleet.allow_disturbance();
+    fleet.kill(Member::Controller(0));
+    fleet.cut_off(Member::Agent(first));
+    until("another host takes it over", LATER, async || only_holder(&fleet, Some(first))).await;
+    fleet.heal(Member::Agent(first));
+    until("one of the two releases it", SOON, async || only_holder(&fleet, None)).await;
+    fleet.start(Member::Controller(0)).await;
+    drop(proxies);
+    fleet.finish().await;
+}
+
 /// Announces an address as a proxy with the highest possible revision would.
 const CLAIM: &str = "
 import socket, sys

@@ -2,7 +2,7 @@
 //!
 //! Controllers say which, and only one host has each. Two things keep it so when they cannot be asked. The kernel takes an address back that was
 //! not confirmed for [`LIFETIME`], so a host whose proxy is lost stops answering for it. And when two hosts claim an address,
-//! [`Conflicts`] decides which keeps it.
+//! [`Conflicts`] decides which keeps it. [`Takeover`] replaces a holder that is lost while there is no controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,12 +20,16 @@ use tracing::{info, warn};
 
 use crate::limits;
 use crate::traffic::Traffic;
-use crate::virtual_ip::arp::{Claim, Neighbours};
+use crate::virtual_ip::arp::{Hardware, Neighbours, Packet};
 use crate::virtual_ip::conflict::{Assignment, Conflicts, Reaction};
+use crate::virtual_ip::takeover::Takeover;
 
 /// How long the kernel keeps an address that is not confirmed, and how often it is.
 const LIFETIME: Duration = Duration::from_secs(3);
 const CONFIRMATION: Duration = Duration::from_secs(1);
+
+/// Rounds are shortened by up to this much, so that proxies do not act at the same moment.
+const JITTER_MS: u64 = 200;
 
 /// How long it keeps one while this program is restarted.
 const RESTART: Duration = Duration::from_secs(10);
@@ -59,12 +63,18 @@ struct Host {
     neighbours: Neighbours,
     held: BTreeMap<Ipv4Addr, Held>,
     conflicts: Conflicts,
+    takeover: Takeover,
+    /// Addresses that were taken over since the last session.
+    taken: BTreeSet<Ipv4Addr>,
     wanted: watch::Receiver<Assignment>,
     told: Option<Instant>,
 }
 
 /// An address on a link of this host.
+#[derive(Default)]
 struct Held {
+    /// Another host has probed for it since the last confirmation.
+    is_probed: bool,
     link: u32,
     confirmations: u32,
 }
@@ -81,7 +91,9 @@ pub(crate) fn is_allowed() -> bool {
 pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Result<()> {
     let mut wanted = traffic.addresses();
     // Most proxies never get any.
-    let first = token.run_until_cancelled(wanted.wait_for(|all| !all.addresses.is_empty())).await;
+    let can_hold = is_allowed();
+    let is_needed = |all: &Assignment| !all.addresses.is_empty() || can_hold && !all.served.is_empty();
+    let first = token.run_until_cancelled(wanted.wait_for(is_needed)).await;
     if first.is_none_or(|first| first.is_err()) {
         return Ok(());
     }
@@ -94,6 +106,8 @@ pub(crate) async fn keep(traffic: Traffic, token: CancellationToken) -> io::Resu
         neighbours: Neighbours::open()?,
         held: BTreeMap::new(),
         conflicts: Conflicts::default(),
+        takeover: Takeover::default(),
+        taken: BTreeSet::new(),
         wanted,
         told: None,
     };
@@ -121,12 +135,20 @@ impl Host {
     async fn follow(&mut self) {
         let began = Instant::now();
         loop {
-            let all = self.wanted.borrow_and_update().addresses.clone();
+            let assignment = self.wanted.borrow_and_update().clone();
             self.conflicts.expire(self.revision());
+            if self.traffic.is_told() {
+                self.takeover = Takeover::default();
+                self.taken.clear();
+            } else {
+                self.watch_holders(&assignment);
+            }
+            let all = &assignment.addresses | &self.taken;
             if self.traffic.is_told() || began.elapsed() >= HESITATION {
                 self.have(&all, LIFETIME).await;
             }
-            let next = Instant::now() + CONFIRMATION;
+            let jitter = Duration::from_millis(self.traffic.entropy().below(JITTER_MS));
+            let next = Instant::now() + CONFIRMATION.saturating_sub(jitter);
             loop {
                 tokio::select! {
                     // Cancel-safe: a change that was not seen is seen the next time.
@@ -134,12 +156,36 @@ impl Host {
                     // Cancel-safe: all are confirmed anew.
                     () = sleep_until(next) => break,
                     // Cancel-safe: see there.
-                    claim = self.neighbours.hear() => if let Ok((claim, link)) = claim
-                        && self.dispute(&claim, link) == Reaction::Yield
+                    heard = self.neighbours.hear() => if let Ok((packet, link)) = heard
+                        && self.receive(&packet, link) == Reaction::Yield
                     {
                         break;
                     },
                 }
+            }
+        }
+    }
+
+    /// One round without a session: takes over the addresses that have no holder, and probes for the others.
+    fn watch_holders(&mut self, assignment: &Assignment) {
+        let Ok(links) = links() else { return };
+        self.taken.retain(|address| assignment.served.contains(address));
+        let mut own = &assignment.addresses | &self.taken;
+        own.retain(|address| !self.conflicts.is_lost(*address));
+        let round = self.takeover.round(&(&assignment.served - &own), self.traffic.entropy());
+        for address in round.take {
+            warn!(%address, "no controller is available and no host answers for a virtual IP; taking it over");
+            self.conflicts.forget(address);
+            self.taken.insert(address);
+        }
+        // Probing for its own addresses makes a second holder announce itself as soon as a partition heals.
+        for address in round.probe.union(&own) {
+            if let Some(link) = links.iter().find(|link| link.reaches(*address))
+                && let Err(error) = self.neighbours.probe(&link.hardware, *address)
+            {
+                // A probe that was not sent proves nothing.
+                self.takeover.answered(*address);
+                self.tell(&format!("cannot send an ARP probe for {address}: {error}"));
             }
         }
     }
@@ -169,14 +215,14 @@ impl Host {
                 self.tell(&format!("cannot add {address} to {}: {error}", link.name));
                 continue;
             }
-            let held = self.held.entry(address).or_insert(Held { link: 0, confirmations: 0 });
+            let held = self.held.entry(address).or_default();
             held.link = link.index();
             let times = &mut held.confirmations;
             if *times == 0 {
                 info!(%address, link = link.name, "acquired a virtual IP");
             }
             *times += 1;
-            if is_announced(*times, self.revision().is_some()) {
+            if std::mem::take(&mut held.is_probed) || is_announced(*times, self.revision().is_some()) {
                 self.announce(link, address);
             }
         }
@@ -187,17 +233,34 @@ impl Host {
         self.traffic.is_told().then(|| self.wanted.borrow().revision)
     }
 
-    /// Reacts to a claim that arrived on the link with this index.
-    fn dispute(&mut self, claim: &Claim, index: usize) -> Reaction {
-        let address = claim.address;
-        if !self.held.contains_key(&address) && !self.conflicts.is_lost(address) {
+    /// Reacts to a packet that arrived on the link with this index.
+    fn receive(&mut self, packet: &Packet, index: usize) -> Reaction {
+        let Packet { is_request, sender, source, target, .. } = *packet;
+        let is_neighbour = |address| shared_link(address, sender, index).is_some();
+        if self.takeover.is_watched(source) && is_neighbour(source) {
+            self.takeover.answered(source);
+        }
+        if is_request && self.takeover.is_watched(target) && is_neighbour(target) {
+            self.takeover.requested(target, sender);
+        }
+        if source.is_unspecified()
+            && let Some(held) = self.held.get_mut(&target)
+        {
+            held.is_probed = held.is_probed || is_neighbour(target);
+        }
+        // The reply to a probe displaces no holder: it may come from proxy ARP, or from a host whose proxy has just died.
+        if target.is_unspecified() { Reaction::Ignore } else { self.dispute(packet, index) }
+    }
+
+    /// Reacts to the sender's claim to its source address.
+    fn dispute(&mut self, claim: &Packet, index: usize) -> Reaction {
+        let address = claim.source;
+        // A proxy that starts from its cache leaves an address to the host that has taken it over.
+        let is_cached = !self.traffic.is_told() && self.wanted.borrow().addresses.contains(&address);
+        if !is_cached && !self.held.contains_key(&address) && !self.conflicts.is_lost(address) {
             return Reaction::Ignore;
         }
-        let links = links().unwrap_or_default();
-        let is_own = links.iter().any(|link| link.hardware.addr() == Some(claim.sender));
-        // Only the address's own network counts: a container on a local bridge must not take it away.
-        let link = links.iter().find(|link| link.hardware.ifindex() == index && link.reaches(address));
-        let Some(link) = link.filter(|_| !is_own) else { return Reaction::Ignore };
+        let Some(link) = &shared_link(address, claim.sender, index) else { return Reaction::Ignore };
         let reaction = self.conflicts.react(address, self.revision(), claim.revision);
         match reaction {
             Reaction::Yield => warn!(%address, "another host has taken over a virtual IP; releasing it"),
@@ -262,6 +325,14 @@ impl Link {
         };
         self.networks.iter().any(is_in)
     }
+}
+
+/// The link with this index, if it is in the address's subnet and the sender is another host. A container on a local bridge must not
+/// move an address.
+fn shared_link(address: Ipv4Addr, sender: Hardware, index: usize) -> Option<Link> {
+    let links = links().ok()?;
+    let is_own = links.iter().any(|link| link.hardware.addr() == Some(sender));
+    links.into_iter().find(|link| !is_own && link.hardware.ifindex() == index && link.reaches(address))
 }
 
 /// The links of this host that have neighbours.

@@ -20,15 +20,21 @@ const EVERYBODY: Hardware = [0xff; 6];
 /// Of the frame, and in it: where a sender stands.
 const BYTES: usize = 56;
 const SENDER: usize = 22;
+/// Where the operation and the target's IP address are.
+const OPERATION: usize = 20;
+const TARGET: usize = 38;
+const REQUEST: [u8; 2] = [0, 1];
 /// Where the padding starts, which other hosts ignore. Proxies put this marker and the revision of their assignment there.
 const PADDING: usize = 42;
 const MARKER: &[u8] = b"berth1";
 
-/// A host's statement that it has an address.
+/// An ARP request or reply. An unspecified `source` marks a probe, and an unspecified `target` the reply to one.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct Packet {
+    pub(crate) is_request: bool,
     pub(crate) sender: Hardware,
-    pub(crate) address: Ipv4Addr,
+    pub(crate) source: Ipv4Addr,
+    pub(crate) target: Ipv4Addr,
     /// 0 unless it comes from a proxy with a controller session.
     pub(crate) revision: u64,
 }
@@ -54,13 +60,20 @@ impl Neighbours {
         Ok(())
     }
 
-    /// The next claim, and the index of the link that it came on. Cancel-safe: a frame is taken only once it is there.
-    pub(crate) async fn hear(&self) -> io::Result<(Claim, usize)> {
+    /// Asks whether another host has an address, without changing any ARP cache.
+    pub(crate) fn probe(&self, link: &LinkAddr, address: Ipv4Addr) -> io::Result<()> {
+        let frame = request(link.addr().unwrap_or_default(), Ipv4Addr::UNSPECIFIED, address);
+        sendto(self.0.as_raw_fd(), &frame, link, MsgFlags::empty())?;
+        Ok(())
+    }
+
+    /// The next packet, and the index of the link that it came on. Cancel-safe: a frame is taken only once it is there.
+    pub(crate) async fn hear(&self) -> io::Result<(Packet, usize)> {
         let mut frame = [0; BYTES];
         loop {
             let reading = || Ok(recvfrom::<LinkAddr>(self.0.as_raw_fd(), &mut frame)?);
             let (length, link) = self.0.async_io(Interest::READABLE, reading).await?;
-            if let Some(said) = claim(&frame[..length.min(BYTES)]).zip(link.map(|link| link.ifindex())) {
+            if let Some(said) = parse(&frame[..length.min(BYTES)]).zip(link.map(|link| link.ifindex())) {
                 return Ok(said);
             }
         }
@@ -69,28 +82,29 @@ impl Neighbours {
 
 /// To everybody: a question about the own address, which those that know it learn from.
 fn announcement(own: Hardware, address: Ipv4Addr, revision: u64) -> Vec<u8> {
-    let mut frame = [&EVERYBODY[..], &own, &KIND.to_be_bytes(), &BETWEEN, &[0, 1]].concat();
-    for target in [own, [0; 6]] {
-        frame.extend(target);
-        frame.extend(address.octets());
-    }
+    let mut frame = request(own, address, address);
     frame.extend(MARKER);
     frame.extend(revision.to_be_bytes());
     frame
 }
 
-/// Who sent a frame, and which address it has. Nothing where it is of another kind, or its sender has none yet.
-pub(crate) fn claim(frame: &[u8]) -> Option<Claim> {
+fn request(own: Hardware, source: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let header = [&EVERYBODY[..], &own, &KIND.to_be_bytes(), &BETWEEN, &REQUEST].concat();
+    [&header[..], &own, &source.octets(), &[0; 6], &target.octets()].concat()
+}
+
+/// `None` if the frame is truncated or not ARP for IPv4.
+pub(crate) fn parse(frame: &[u8]) -> Option<Packet> {
     let begins = [&KIND.to_be_bytes()[..], &BETWEEN].concat();
     if !frame.get(12..)?.starts_with(&begins) {
         return None;
     }
     let sender = frame.get(SENDER..SENDER + 6)?.try_into().ok()?;
-    let address: [u8; 4] = frame.get(SENDER + 6..SENDER + 10)?.try_into().ok()?;
-    let address = Ipv4Addr::from(address);
+    let address = |at: usize| <[u8; 4]>::try_from(frame.get(at..at + 4)?).ok().map(Ipv4Addr::from);
+    let is_request = frame.get(OPERATION..SENDER)? == REQUEST;
     let revision = frame.get(PADDING..BYTES).and_then(|rest| rest.strip_prefix(MARKER)?.try_into().ok());
     let revision = revision.map_or(0, u64::from_be_bytes);
-    (!address.is_unspecified()).then_some(Claim { sender, address, revision })
+    Some(Packet { is_request, sender, source: address(SENDER + 6)?, target: address(TARGET)?, revision })
 }
 
 #[cfg(test)]
@@ -101,12 +115,15 @@ mod tests {
     fn what_is_told_is_heard_and_nothing_else_is() {
         let (own, address) = ([2, 0, 0, 0, 0, 9], Ipv4Addr::new(10, 0, 0, 7));
         let frame = announcement(own, address, 7);
-        assert_eq!((frame.len(), claim(&frame)), (BYTES, Some(Claim { sender: own, address, revision: 7 })));
-        assert_eq!(claim(&frame[..PADDING]), Some(Claim { sender: own, address, revision: 0 }));
-        for length in 0..32 {
-            assert_eq!(claim(&frame[..length]), None, "{length} bytes");
+        let packet = |source, revision| {
+            Some(Packet { is_request: true, sender: own, source, target: address, revision })
+        };
+        assert_eq!((frame.len(), parse(&frame)), (BYTES, packet(address, 7)));
+        assert_eq!(parse(&frame[..PADDING]), packet(address, 0));
+        for length in 0..PADDING {
+            assert_eq!(parse(&frame[..length]), None, "{length} bytes");
         }
-        assert_eq!(claim(&announcement(own, Ipv4Addr::UNSPECIFIED, 7)), None, "a probe claims nothing");
-        assert_eq!(claim(&[&frame[..13], &[0], &frame[14..]].concat()), None, "another kind");
+        assert_eq!(parse(&request(own, Ipv4Addr::UNSPECIFIED, address)), packet(Ipv4Addr::UNSPECIFIED, 0));
+        assert_eq!(parse(&[&frame[..13], &[0], &frame[14..]].concat()), None, "another kind");
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use berth_proto::traffic::v1::{Listener, Table};
 use tokio::time::Instant;
 
 /// The shortest time between two answers to claims of one address.
@@ -20,6 +21,8 @@ const CLAIM_LIFETIME: Duration = Duration::from_secs(15);
 pub(crate) struct Assignment {
     pub(crate) addresses: BTreeSet<Ipv4Addr>,
     pub(crate) revision: u64,
+    /// All virtual IPs with a listener, whichever proxy holds them.
+    pub(crate) served: BTreeSet<Ipv4Addr>,
 }
 
 /// What to do about another host's claim.
@@ -36,6 +39,21 @@ pub(crate) struct Conflicts {
     /// The revision and time of the winning claim.
     lost: BTreeMap<Ipv4Addr, (u64, Instant)>,
     defended: BTreeMap<Ipv4Addr, Instant>,
+}
+
+// === impl Assignment ===
+
+impl Assignment {
+    pub(crate) fn of(table: &Table) -> Self {
+        let is_virtual =
+            |it: &&Listener| !(it.load_balancer.is_empty() || it.is_host_address || it.is_of_names);
+        let served = table.listeners.iter().filter(is_virtual).filter_map(|it| it.address.parse().ok());
+        Self {
+            addresses: table.addresses.iter().filter_map(|text| text.parse().ok()).collect(),
+            revision: table.addresses_revision,
+            served: served.filter(|address: &Ipv4Addr| !address.is_loopback()).collect(),
+        }
+    }
 }
 
 // === impl Conflicts ===
@@ -61,6 +79,11 @@ impl Conflicts {
         self.lost.retain(|_, (claimed, at)| own > 0 && *claimed > own && at.elapsed() < CLAIM_LIFETIME);
     }
 
+    /// Forgets the claim of a host that no longer answers.
+    pub(crate) fn forget(&mut self, address: Ipv4Addr) {
+        self.lost.remove(&address);
+    }
+
     pub(crate) fn is_lost(&self, address: Ipv4Addr) -> bool {
         self.lost.contains_key(&address)
     }
@@ -74,6 +97,23 @@ mod tests {
     use super::*;
 
     const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
+
+    #[test]
+    fn only_virtual_ips_can_be_taken_over() {
+        let at = |address: &str| Listener {
+            address: address.to_owned(),
+            load_balancer: "shop".to_owned(),
+            ..Listener::default()
+        };
+        let listeners = vec![
+            at("10.0.0.7"),
+            at(""),
+            at("127.0.0.2"),
+            Listener { is_host_address: true, ..at("10.0.0.8") },
+            Listener { is_of_names: true, ..at("10.0.0.9") },
+        ];
+        assert_eq!(Assignment::of(&Table { listeners, ..Table::default() }).served, [ADDRESS].into());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_address_is_defended_once_a_second() {
