@@ -243,3 +243,6 @@ pub const CODE_APPLICATIONS: usize = 1_000;
 pub const CODE_DEPLOYMENTS: usize = 2_000;
 /// What became of the alarms of a region; older ones are forgotten.
 pub const ALARM_HISTORY: usize = 5_000;
+
+/// How often the copy of a volume may begin. After that the move fails, so that its services start again.
+pub const VOLUME_COPY_ATTEMPTS: u32 = 5;

@@ -91,6 +91,8 @@ pub struct Operation {
     pub epoch: Revision,
     /// How far it is.
     pub phase: Phase,
+    /// How often the copy has begun. Each new leader begins it again.
+    pub attempts: u32,
     /// How much has been copied.
     pub progress: Progress,
     /// SHA-256 of the verified archive; empty if nothing had to be copied.

@@ -8,6 +8,7 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply, StopTasks};
 use crate::error::ApiError;
 use crate::id::{ClusterName, InstanceId, Revision, ServiceKey};
+use crate::limits::VOLUME_COPY_ATTEMPTS;
 use crate::task::{StopCode, Task};
 use crate::volume::{
     Action, Attachment, Command, Kind, Operation, Phase, Progress, Source, Step, Volume, lookup,
@@ -75,6 +76,9 @@ fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), 
     let refuse = |message: String| Err(ApiError::client(message).into());
     match (action, volume.active_operation()) {
         (Action::Adopt { .. }, _) => Ok(()),
+        (Action::Advance(_, Step::Copy), Some(operation)) if operation.attempts >= VOLUME_COPY_ATTEMPTS => {
+            refuse(format!("The copy of volume {name} was interrupted {VOLUME_COPY_ATTEMPTS} times."))
+        }
         (Action::Advance(id, step), Some(operation)) if operation.id == *id => {
             let phase = operation.phase;
             let is_next = match step {
@@ -121,6 +125,7 @@ fn begin(context: &mut Context<'_>, mut volume: Volume, id: u64, kind: Kind, to:
         to,
         epoch: context.revision,
         phase: Phase::Stopping,
+        attempts: 0,
         progress: Progress::default(),
         checksum: String::new(),
         message: String::new(),
@@ -136,7 +141,10 @@ fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
     operation.updated_at = context.now;
     match step {
         Step::Heartbeat(progress) => operation.progress = *progress,
-        Step::Copy => operation.phase = operation.phase.max(Phase::Copying),
+        Step::Copy => {
+            operation.phase = operation.phase.max(Phase::Copying);
+            operation.attempts += 1;
+        }
         Step::Verify(checksum) => (operation.phase, operation.checksum) = (Phase::Verified, checksum.clone()),
         Step::Rebind => {
             operation.phase = Phase::CleaningUp;

@@ -301,6 +301,18 @@ fn a_deployed_service_keeps_its_data_when_the_label_is_added_or_rolled_back() {
 }
 
 #[test]
+fn a_move_that_is_interrupted_too_often_fails_and_the_service_returns() {
+    let mut cluster = Cluster::with_database();
+    let host = cluster.only("db").instance;
+    cluster.start_move().unwrap();
+    cluster.run();
+    assert_eq!((0..10).filter(|_| cluster.advance(Step::Copy)).count(), 5);
+    assert!(cluster.advance(Step::Fail("interrupted".into())));
+    cluster.run();
+    assert_eq!(cluster.only("db").instance, host);
+}
+
+#[test]
 fn only_a_newer_copy_takes_the_volume() {
     let mut cluster = Cluster::with_database();
     let mut backup = cluster.machine.state.clone();
