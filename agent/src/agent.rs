@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::fargate::{SANDBOX, SHARED};
-use berth_model::network::TASK_ENI;
-use berth_model::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
+use berth_model::ec2::network::TASK_ENI;
+use berth_model::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
+use berth_model::ecs::view::fargate::{SANDBOX, SHARED};
 use berth_process::backoff::Backoff;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -208,7 +208,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     let lease = Arc::new(Lease::new(options.docker.clone().map(guarded)));
     let stateful =
-        [berth_model::volume::CAPABILITY, berth_model::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
+        [berth_model::volume::CAPABILITY, berth_model::ecs::lease::CAPABILITY, volume::LAUNCH_CAPABILITY];
     host.capabilities.extend(stateful.map(str::to_owned));
     let inventory = Inventory::new(&options.declared, &host);
     let images = Images::new(

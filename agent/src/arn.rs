@@ -1,7 +1,7 @@
 //! ARNs that follow from the ARN of a task.
 
-use berth_model::arn::Scope;
-use berth_model::id::ClusterName;
+use berth_model::core::arn::Scope;
+use berth_model::core::id::ClusterName;
 
 /// `arn:…:cluster/NAME` of `arn:…:task/NAME/ID`.
 pub(crate) fn cluster(task_arn: &str) -> Option<String> {

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use berth_model::resource::Requirements;
-use berth_model::task::step;
+use berth_model::ecs::resource::Requirements;
+use berth_model::ecs::task::step;
 use berth_proto::ecs::v1 as ecs;
 use parking_lot::Mutex;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use berth_model::instance_health::Checks;
+use berth_model::ecs::instance_health::Checks;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::HostHealth;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use berth_model::resource::{Capacity, PortSet};
+use berth_model::ecs::resource::{Capacity, PortSet};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::runtime::Host;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use berth_model::lease::DURATION;
+use berth_model::ecs::lease::DURATION;
 use tokio::sync::watch;
 
 use crate::program;

@@ -21,7 +21,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::network::{Block, PublicKey};
+use berth_model::ec2::network::{Block, PublicKey};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use parking_lot::Mutex;

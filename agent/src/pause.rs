@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use berth_model::network::host_name;
+use berth_model::ec2::network::host_name;
 use berth_proto::ecs::v1 as ecs;
 use parking_lot::Mutex;
 

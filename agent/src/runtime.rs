@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_model::resource::Requirements;
-use berth_model::task::step::Health;
+use berth_model::ecs::resource::Requirements;
+use berth_model::ecs::task::step::Health;
 use berth_proto::agent::v1::RegistryCredentials;
 use berth_proto::ecs::v1 as ecs;
 use bytes::Bytes;

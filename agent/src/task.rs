@@ -7,8 +7,8 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use berth_model::resource::Requirements;
-use berth_model::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
+use berth_model::ecs::resource::Requirements;
+use berth_model::ecs::task::step::{self, Action, DesiredStatus, Stage, Step, StopCause, next_step};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::manifest::DesiredTask;

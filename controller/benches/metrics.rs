@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_controller::metric_store::MetricStore;
+use berth_controller::store::metrics::MetricStore;
 use berth_model::cloudwatch::metric::{Metric, Source as _};
-use berth_model::time::Timestamp;
+use berth_model::core::time::Timestamp;
 use berth_proto::peer::v1::{MetricPoint, StoreMetricsRequest};
 use tokio::time::Instant;
 

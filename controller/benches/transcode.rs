@@ -7,8 +7,8 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use berth_controller::aws::json::{Times, read, write};
-use berth_controller::aws::schema::Schema;
+use berth_controller::protocol::json::{Times, read, write};
+use berth_controller::protocol::schema::Schema;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ fn main() {
     }
 }
 
-fn message(name: &str) -> berth_controller::aws::schema::Index {
+fn message(name: &str) -> berth_controller::protocol::schema::Index {
     Schema::get().message(&format!("berth.ecs.v1.{name}")).expect("a message of the schema")
 }
 

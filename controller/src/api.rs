@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use axum::middleware::{from_fn, from_fn_with_state};
-use berth_model::network::Addressing;
+use berth_model::ec2::network::Addressing;
 use berth_model::plan::Policy;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -73,66 +73,34 @@ use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-mod account_setting;
-pub(crate) mod acm;
-mod admin;
 pub mod auth;
-mod autoscaling;
-mod call;
-mod capacity_provider;
-mod cloudwatch;
-mod cluster;
-mod codedeploy;
-mod container_instance;
-mod daemon;
-pub mod depends;
-mod discovery;
-mod ec2;
+pub mod dependencies;
 pub mod edge;
-mod elb;
 pub(crate) mod error;
-pub(crate) mod execute_command;
-mod express_gateway_service;
-mod gateway;
-mod iam;
-mod identity;
+pub(crate) mod handlers;
 pub mod lengths;
-mod load;
-mod log;
+pub(crate) mod load;
 mod metrics;
-mod parameter;
 mod region;
-pub mod registry;
-mod render;
-mod scheduler;
-mod secret;
-mod service;
-mod service_deployment;
-mod state_change;
-mod sts;
-mod tag;
-mod task;
-mod task_definition;
-mod task_endpoint;
-mod task_protection;
-mod task_set;
-mod trace;
+mod scope;
+pub(crate) mod trace;
 pub(crate) mod usage;
-pub(crate) mod volume;
 
 use auth::{Authenticator, NotASealingKey};
-use call::Handlers;
-pub use depends::{
-    Basis, ConduitSource, Consensus, LogArchive, LogSource, Membership, MetricSource, ProposeError,
-    ProxySource, Reconcilers, RemoveError, Unavailable, UsageSource,
+pub use dependencies::{
+    Basis, ConduitSource, Consensus, LogSource, Membership, MetricSource, ProposeError, ProxySource,
+    Reconcilers, RemoveError, UsageSource,
 };
 use edge::Edge;
+use handlers::Handlers;
 use load::Load;
 use metrics::Metrics;
 use usage::Usage;
 
 use crate::limits::REQUEST_BYTES;
 use crate::region::Regions;
+use crate::services::volume;
+use crate::store::logs::LogArchive;
 
 /// What the API is made of.
 pub struct Parts {
@@ -171,7 +139,7 @@ pub struct Parts {
     /// The domain in which load balancers have their names.
     pub traffic_domain: String,
     /// Addresses that new load balancers get.
-    pub pool: berth_model::elb::address::Pool,
+    pub pool: berth_model::elbv2::address::Pool,
     /// Whether there is an ACME server for them.
     pub issues_certificates: bool,
     /// Where others find what is served to AWS clients and browsers.
@@ -179,14 +147,14 @@ pub struct Parts {
     /// Whether they are to speak TLS there.
     pub aws_tls: bool,
     /// The registry that clients of ECR are let into.
-    pub registry: Option<registry::Registry>,
+    pub registry: Option<dependencies::Registry>,
     /// Ends what goes on after a call.
     pub shutdown: Shutdown,
 }
 
 /// The API, ready to be served.
 pub struct Api {
-    handlers: Handlers,
+    pub(crate) handlers: Handlers,
     authenticator: Arc<Authenticator>,
     edge: Edge,
     load: Load,
@@ -334,6 +302,3 @@ impl Api {
             .add_service(AdminServer::new(handlers()).max_decoding_message_size(REQUEST_BYTES))
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -8,11 +8,11 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_model::cluster::ClusterStatus;
-use berth_model::container_instance::InstanceStatus;
-use berth_model::service::ServiceStatus;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::cluster::ClusterStatus;
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::service::ServiceStatus;
 use berth_model::state::State;
-use berth_model::time::Timestamp;
 use berth_process::backup::{Header, head};
 use tracing::{info, warn};
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_model::elb::address::Pool;
-use berth_model::network::{Addressing, Block, ParseBlockError};
+use berth_model::ec2::network::{Addressing, Block, ParseBlockError};
+use berth_model::elbv2::address::Pool;
 use berth_model::plan::Policy;
 use berth_process::config::{NonZeroDuration, load_file};
 use clap::Parser;

@@ -38,10 +38,10 @@ use login::Attempts;
 use crate::api::Api;
 use crate::api::auth::Authenticator;
 use crate::api::edge::RequestId;
-use crate::aws::Transport;
-use crate::aws::direct::{Fault, Room};
 use crate::feed::Feed;
 use crate::limits::{BODIES_BYTES, CONSOLE_PAGES, STRANGERS_BYTES};
+use crate::protocol::Transport;
+use crate::protocol::direct::{Fault, Room};
 use crate::region::{Chosen, Regions};
 
 /// What the pages are served from.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use berth_model::change::Change;
-use berth_model::id::{Region, Revision};
+use berth_model::core::id::{Region, Revision};
 use berth_model::state::{State, View};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};

@@ -11,12 +11,13 @@ use berth_process::net::Web;
 use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::watch;
 
-use crate::acme::Issuer;
-use crate::api::volume;
 use crate::feed::{Ended, Event, Feed};
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
-use crate::{alarm_action, webhook};
+use crate::services::acm::acme::Issuer;
+use crate::services::cloudwatch::alarm_action;
+use crate::services::ecs::webhook;
+use crate::services::volume;
 
 /// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);

@@ -4,34 +4,32 @@
 //! clock and the source of random numbers come from outside, so that a simulation can put its own in.
 #![forbid(unsafe_code)]
 
-pub mod acme;
-mod alarm_action;
 pub mod api;
-pub mod archive;
-pub mod aws;
 pub mod backup;
 mod budget;
 mod conduit;
 pub mod config;
 mod console;
 pub mod document;
+pub mod error;
 pub mod feed;
 pub mod leader;
 pub mod limits;
 mod line;
-pub mod metric_store;
 mod metrics;
 mod prometheus;
 pub mod proposer;
+pub mod protocol;
 pub mod raft;
 pub mod reconcile;
 pub mod region;
 pub mod samples;
+pub mod services;
 pub mod session;
 mod start;
+pub mod store;
 pub mod traffic;
 mod web;
-mod webhook;
 mod wiring;
 
 pub use start::{Environment, Error, run};

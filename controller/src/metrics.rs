@@ -1,17 +1,17 @@
 //! What `/metrics` says of the state and the sessions; consensus and the API register their own.
 
+use berth_model::ecs::task::TaskStatus;
+use berth_model::ecs::view::task_count::{self, Tally};
 use berth_model::state::State;
-use berth_model::tally::{self, Tally};
-use berth_model::task::TaskStatus;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::archive::Disk;
 use crate::feed::Feed;
 use crate::session::Sessions;
 use crate::session::registry::Registry as LiveSessions;
+use crate::store::logs::Disk;
 
 pub(crate) mod reconcilers;
 
@@ -35,7 +35,7 @@ pub(crate) fn register(registry: &mut Registry, sessions: &Sessions, feed: &Feed
 impl Collector for StateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let view = self.feed.view();
-        let tallies = view.every_region().map(|region| tally::of_instances(region, region.instances()));
+        let tallies = view.every_region().map(|region| task_count::of_instances(region, region.instances()));
         let Tally { running, pending, lost } = tallies.sum();
         let instances = view.every_region().flat_map(State::instances);
         let connected = instances.filter(|instance| instance.connected).count();

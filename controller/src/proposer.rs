@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use berth_model::command::{Command, Envelope, Outcome, Rejection, Reply};
-use berth_model::id::Revision;
-use berth_model::time::Timestamp;
+use berth_model::core::id::Revision;
+use berth_model::core::time::Timestamp;
 use berth_process::backoff::Backoff;
 use berth_process::telemetry;
 use bytes::Bytes;
@@ -170,4 +170,13 @@ async fn wait_for_change(leadership: &mut watch::Receiver<Leadership>, until: In
     };
     // Both ends mean the same: look again.
     drop(tokio::time::timeout_at(until, changed).await);
+}
+
+// === impl Consensus ===
+
+impl Consensus {
+    /// The door for writes.
+    pub fn proposer(&self) -> Proposer {
+        Proposer::new(self.clone())
+    }
 }

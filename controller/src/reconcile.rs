@@ -7,17 +7,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::autoscaling::sample::Sample;
-use berth_model::autoscaling::track::PERIOD;
+use berth_model::application_autoscaling::sample::Sample;
+use berth_model::application_autoscaling::target_tracking::PERIOD;
 use berth_model::change::Change;
 use berth_model::command::{Command, Outcome as Applied};
-use berth_model::container_instance::InstanceStatus;
-use berth_model::id::{ClusterName, Ids, InstanceId, Region, ServiceKey};
-use berth_model::interruption::{self, HOURS, INTERRUPTED};
-use berth_model::plan::{self, Plan, Policy};
-use berth_model::service::ServiceStatus;
+use berth_model::core::id::{ClusterName, Ids, InstanceId, Region, ServiceKey};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
+use berth_model::ecs::service::ServiceStatus;
+use berth_model::plan::{Plan, Policy};
 use berth_model::state::{State, View};
-use berth_model::time::Timestamp;
+use berth_model::{application_autoscaling, cloudwatch, elbv2};
 use berth_process::entropy::Entropy;
 use berth_process::reconcile::{Handle, Outcome, Row, Status};
 use berth_process::shutdown::Shutdown;
@@ -25,8 +27,8 @@ use futures::future::join_all;
 use tokio::sync::watch;
 
 use crate::feed::Changes;
-use crate::metric_store::OfRegion;
 use crate::proposer::{ProposeError, Proposer};
+use crate::store::metrics::OfRegion;
 
 /// How often every service is looked at although nothing woke it: a net under the wake-ups, not their replacement.
 const SERVICE_RESYNC: Duration = Duration::from_secs(30);
@@ -68,10 +70,10 @@ const RETRY: Duration = Duration::from_millis(200);
 pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<InstanceId>) + Send + Sync>;
 
 /// What the proxies of a region say of their targets; nothing as long as some may not have been heard.
-pub type Sight = Arc<dyn Fn(&State) -> Option<Vec<plan::traffic::Seen>> + Send + Sync>;
+pub type Sight = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::target_health::Seen>> + Send + Sync>;
 
 /// The proxies of a region that can have addresses now; nothing as long as some may not have been heard.
-pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<plan::address::Live>> + Send + Sync>;
+pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::Live>> + Send + Sync>;
 
 /// The last minutes of a service that scales by itself.
 pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Send + Sync>;
@@ -299,7 +301,7 @@ fn row<K: berth_process::reconcile::Key>(
 
 fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    let mut plan = plan::service::plan(view, key, now, &context.policy, &mut ids);
+    let mut plan = ecs::plan::service::plan(view, key, now, &context.policy, &mut ids);
     let level = (context.view)().level();
     plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
     plan
@@ -307,36 +309,38 @@ fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestam
 
 fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    plan::queue::plan(view, cluster, now, &mut ids)
+    ecs::plan::queue::plan(view, cluster, now, &mut ids)
 }
 
 fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
     let (silent, returned) = (context.liveness)(view);
-    let mut plan = plan::instance::plan(view, &silent, now, &context.policy);
-    plan.commands.extend(plan::instance::returned(view, &returned, now));
+    let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
+    plan.commands.extend(ecs::plan::instance::returned(view, &returned, now));
     plan
 }
 
 fn plan_drains(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    let mut drains = plan::drain::plan(view, now);
-    drains.join(plan::interruption::plan(view, now));
+    let mut drains = ecs::plan::drain::plan(view, now);
+    drains.join(ecs::plan::interruption::plan(view, now));
     drains
 }
 
 fn plan_traffic(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    (context.sight)(view).map(|proxies| plan::traffic::plan(view, &proxies, now)).unwrap_or_default()
+    (context.sight)(view)
+        .map(|proxies| elbv2::plan::target_health::plan(view, &proxies, now))
+        .unwrap_or_default()
 }
 
 fn plan_addresses(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
     if view.elb().addresses().next().is_none() {
         return Plan::default();
     }
-    (context.holders)(view).map(|proxies| plan::address::plan(view, &proxies)).unwrap_or_default()
+    (context.holders)(view).map(|proxies| elbv2::plan::address::plan(view, &proxies)).unwrap_or_default()
 }
 
 fn plan_scaling(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    plan::autoscaling::plan(
+    application_autoscaling::plan::plan(
         view,
         key,
         (&(context.loads)(view, key, now), &(context.measured)(view)),
@@ -350,16 +354,16 @@ fn plan_alarms(context: &Context, view: &State, _: &Everything, now: Timestamp) 
         return Plan::default();
     }
     let mut ids = Ids::from_seed(context.entropy.u128());
-    plan::alarm::plan(view, &(context.measured)(view), now, &mut ids)
+    cloudwatch::plan::plan(view, &(context.measured)(view), now, &mut ids)
 }
 
 fn plan_rebalance(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
     let mut ids = Ids::from_seed(context.entropy.u128());
-    plan::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
+    ecs::plan::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
 }
 
 fn plan_reaper(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    plan::reaper::plan(view, now, &context.policy)
+    ecs::plan::reaper::plan(view, now, &context.policy)
 }
 
 /// One round of one key.

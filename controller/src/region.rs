@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::id::Region;
+use berth_model::core::id::Region;
 use berth_process::region::is_well_formed;
 
 /// What stands for every region there could be.

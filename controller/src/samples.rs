@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::autoscaling::sample::{Sample, Use};
-use berth_model::autoscaling::track::{PERIOD, WINDOW};
-use berth_model::id::{InstanceId, Region, ServiceKey, TaskId};
+use berth_model::application_autoscaling::sample::{Sample, Use};
+use berth_model::application_autoscaling::target_tracking::{PERIOD, WINDOW};
+use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
+use berth_model::core::time::Timestamp;
 use berth_model::state::State;
-use berth_model::time::Timestamp;
 use berth_proto::agent::v1 as wire;
 use berth_proto::traffic::v1 as traffic;
 use parking_lot::Mutex;
@@ -158,7 +158,7 @@ impl Series {
     fn requests(
         &mut self,
         view: &State,
-        service: &berth_model::service::Service,
+        service: &berth_model::ecs::service::Service,
         reports: &[traffic::Report],
     ) -> BTreeMap<Arc<str>, f64> {
         let now = Instant::now();

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use berth_model::change::Change;
 use berth_model::command::{Command, Rejection};
-use berth_model::error::ApiError;
-use berth_model::id::{Generation, InstanceId, Region};
-use berth_model::network::Addressing;
-use berth_model::network::fleet::Fleet;
+use berth_model::core::error::ApiError;
+use berth_model::core::id::{Generation, InstanceId, Region};
+use berth_model::ec2::network::Addressing;
+use berth_model::ec2::view::fleet::Fleet;
+use berth_model::ecs::validate::container_instance::{from_hello, place};
 use berth_model::state::View;
-use berth_model::validate::container_instance::{from_hello, place};
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::proof::Proven;
@@ -229,7 +229,7 @@ impl Sessions {
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?
             .in_region(region);
-        for command in berth_model::validate::volume::adoptions(id, copies, &view) {
+        for command in berth_model::volume::validate::adoptions(id, copies, &view) {
             self.proposer.propose(view.addressed(command)).await.map_err(unrecorded)?;
         }
         Ok(())
@@ -331,7 +331,7 @@ fn is_known(view: &View, command: &Command) -> bool {
     view.instance(offer.id).is_some_and(|known| {
         known.has_agent()
             && known.cluster == offer.cluster
-            && known.status != berth_model::container_instance::InstanceStatus::Inactive
+            && known.status != berth_model::ecs::container_instance::InstanceStatus::Inactive
             && known.capacity == offer.capacity
             && known.attributes == offer.attributes
             && known.spec == offer.spec

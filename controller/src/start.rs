@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::Command;
-use berth_model::network::Addressing;
+use berth_model::ec2::network::Addressing;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{self, ClusterIdentity};
@@ -21,30 +21,32 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use crate::acme::{self, Issuer};
 use crate::api::auth::{NotASealingKey, SealingKey};
 use crate::api::usage::Usage;
 use crate::api::{self, Api};
-use crate::archive::{self, Disk, Quorum};
-use crate::aws::{Endpoint, Transport};
 use crate::config::Config;
 use crate::console::Console;
-use crate::metric_store::{self, MetricStore};
 use crate::proposer::{ProposeError, Proposer};
-use crate::raft::StartError;
+use crate::protocol::{Endpoint, Transport};
 use crate::raft::consensus::Setup;
 use crate::raft::membership::MembershipError;
 use crate::raft::service::PeerService;
-use crate::raft::{Consensus, Origin, Storage};
+use crate::raft::{Consensus, Origin, StartError, Storage};
 use crate::reconcile::Context;
 use crate::region::Regions;
-use crate::session::Sessions;
+use crate::services::acm::acme::{self, Issuer};
+use crate::services::cloudwatch::collect;
+use crate::services::volume;
 use crate::session::leases::Leases;
-use crate::traffic::{Heard, Proxies, beats};
-use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
-use crate::{backup, leader, metrics, session, wiring};
+use crate::session::{self, Sessions};
+use crate::store;
+use crate::store::logs::{self, Disk, Quorum};
+use crate::store::metrics::MetricStore;
+use crate::traffic::{Heard, Proxies, heartbeat};
+use crate::wiring::{self, LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
+use crate::{backup, leader, metrics};
 
-mod birth;
+mod bootstrap;
 mod serve;
 
 use serve::{
@@ -101,7 +103,7 @@ pub enum Error {
     Consensus(#[from] StartError),
     /// The archive of logs cannot be used.
     #[error(transparent)]
-    Archive(#[from] archive::OpenError),
+    Archive(#[from] logs::OpenError),
     /// The API cannot be served.
     #[error(transparent)]
     Api(#[from] api::Error),
@@ -199,7 +201,7 @@ pub async fn run<L: Listen>(
         // Cancel-safe: the token stays cancelled.
         () = shutdown.token().cancelled() => Ok(()),
         // Not cancel-safe, and need not be: the process ends.
-        entered = birth::enter(config, identity, &consensus, (&clock, &entropy)) => entered,
+        entered = bootstrap::enter(config, identity, &consensus, (&clock, &entropy)) => entered,
     };
     if entered.is_ok() {
         if let Some(schedule) = config.backups() {
@@ -254,7 +256,7 @@ struct Assembled {
     context: Context,
     web: Web,
     issuer: Option<Issuer>,
-    volumes: api::volume::Worker,
+    volumes: volume::Worker,
     current: leader::Current,
     usage: Usage,
     metrics: MetricStore,
@@ -282,7 +284,7 @@ impl Assembled {
         let leases = Leases::default();
         let archive = Quorum::new(consensus.clone(), disk.clone(), shutdown.child());
         let web = web(config.webhook_ca.as_deref())?;
-        let needed = (Arc::new(archive.clone()) as Arc<dyn api::LogArchive>, web.clone());
+        let needed = (Arc::new(archive.clone()) as Arc<dyn logs::LogArchive>, web.clone());
         let (proxies, heard) =
             (Proxies::new(consensus.clone(), identity, needed, shutdown.child())?, Heard::default());
         let current: leader::Current = Arc::new(watch::channel(None).0);
@@ -312,7 +314,7 @@ impl Assembled {
             issues_certificates: config.acme_directory.is_some(),
             aws_address,
             aws_tls: config.aws_tls,
-            registry: registry_access.map(|(url, secret)| api::registry::Registry { url, secret }),
+            registry: registry_access.map(|(url, secret)| api::dependencies::Registry { url, secret }),
             shutdown: shutdown.child(),
         };
         let api = Api::new(parts, identity, registry)?;
@@ -348,7 +350,7 @@ impl Assembled {
         let aws = console.beside(aws.into_routes());
         metrics::register(registry, &sessions, consensus.feed(), disk.clone());
         metrics::reconcilers::register(registry, Arc::clone(&current));
-        metric_store::exposed::register(registry, metrics.clone(), clock.clone());
+        store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
         let (feed, silent) = (consensus.feed().clone(), leases.clone());
         let (seen, live) = (heard.clone(), heard.clone());
         let measured = metrics.clone();
@@ -409,30 +411,25 @@ impl Assembled {
         until("manifests", Box::pin(self.sessions.clone().follow(consensus.feed().clone())));
         let samples = self.sessions.samples().clone();
         let clock = || consensus.clock().clone();
-        until("metrics", Box::pin(metric_store::keep(self.metrics.clone(), clock())));
+        until("metrics", Box::pin(store::metrics::keep(self.metrics.clone(), clock())));
         until(
             "metric copies",
-            Box::pin(metric_store::fill(self.metrics.clone(), consensus.clone(), clock())),
+            Box::pin(store::metrics::fill(self.metrics.clone(), consensus.clone(), clock())),
         );
         if let Some(url) = self.remote_write {
             let (store, web) = (self.metrics.clone(), self.web.clone());
             until(
                 "remote write",
-                Box::pin(metric_store::forward::forward(store, consensus.clone(), web, url)),
+                Box::pin(store::metrics::forward::forward(store, consensus.clone(), web, url)),
             );
         }
-        let looking = metric_store::observe::observe(
-            self.metrics,
-            consensus.clone(),
-            samples.clone(),
-            self.heard.clone(),
-            clock(),
-        );
+        let looking =
+            collect::observe(self.metrics, consensus.clone(), samples.clone(), self.heard.clone(), clock());
         until("minutes", Box::pin(looking));
         until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
         until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
         until("keys for tokens", Box::pin(self.proxies.clone().follow_key_sets()));
-        until("beats of proxies", Box::pin(beats::report(self.proxies.clone(), self.heard.clone())));
+        until("beats of proxies", Box::pin(heartbeat::report(self.proxies.clone(), self.heard.clone())));
         until(
             "liveness",
             Box::pin(session::liveness::report(
@@ -444,8 +441,8 @@ impl Assembled {
         );
         if let Some(disk) = self.disk {
             let (archive, entropy) = (self.archive, self.context.entropy.clone());
-            until("log copies", Box::pin(archive::fill(disk.clone(), archive, entropy)));
-            let sweep = archive::sweep(disk, consensus.clone());
+            until("log copies", Box::pin(logs::fill(disk.clone(), archive, entropy)));
+            let sweep = logs::sweep(disk, consensus.clone());
             until("log sweep", Box::pin(sweep));
         }
         until("key use", Box::pin(note_key_use(self.usage, self.context.proposer.clone())));

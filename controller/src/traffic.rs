@@ -1,6 +1,6 @@
 //! Proxies, on every controller: each gets the table of its region, and says how its targets are. The leader hears of all of them.
 //!
-//! Nothing of it enters the log but what planners make of it ([`berth_model::plan::traffic`]).
+//! Nothing of it enters the log but what planners make of it ([`berth_model::elbv2::plan::target_health`]).
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::acm::seal_of;
-use berth_model::container_instance::ContainerInstance;
-use berth_model::elb::older::understood;
-use berth_model::elb::table::table;
-use berth_model::handover;
-use berth_model::id::{Region, Revision};
-use berth_model::key::Role;
+use berth_model::core::id::{Region, Revision};
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::elbv2::compatibility::understood;
+use berth_model::elbv2::view::handover;
+use berth_model::elbv2::view::table::table;
+use berth_model::iam::access_key::Role;
 use berth_model::state::View;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::Web;
@@ -29,19 +29,19 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::api::LogArchive;
 use crate::api::auth::{NotASealingKey, Principal, SealingKey};
 use crate::limits::PROXIES;
 use crate::raft::Consensus;
 use crate::region::Chosen;
+use crate::store::logs::LogArchive;
 
 mod access_log;
-pub mod beats;
-mod heard;
-mod key_sets;
+pub mod heartbeat;
+mod jwks;
+mod reports;
 
-pub use heard::Heard;
-use key_sets::KeySets;
+use jwks::KeySets;
+pub use reports::Heard;
 
 /// How long the first report of a session may take.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -131,7 +131,7 @@ impl Proxies {
             return Arc::clone(known);
         }
         let here = view.in_region(region);
-        let beat_ms = if here.elb().addresses().next().is_some() { beats::INTERVAL_MS } else { 0 };
+        let beat_ms = if here.elb().addresses().next().is_some() { heartbeat::INTERVAL_MS } else { 0 };
         let mut made = pb::Table { cookie_key: self.cookie_key.to_vec(), beat_ms, ..table(&here) };
         made.handovers = handover::target_groups(&here, now);
         for certificate in &mut made.certificates {

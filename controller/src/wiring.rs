@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::{Command, Outcome};
-use berth_model::id::{InstanceId, Revision};
+use berth_model::core::id::{InstanceId, Revision};
+use berth_model::core::time::Timestamp;
 use berth_model::state::View;
-use berth_model::time::Timestamp;
 use berth_process::entropy::Entropy;
 use berth_process::reconcile::Status as ReconcilerStatus;
 use berth_process::shutdown::{OnError, Shutdown};
@@ -17,25 +17,27 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, async_trait};
 
+use crate::api;
 use crate::api::auth::grant::Sessions as Channels;
-use crate::api::depends::RemoveError;
-use crate::api::{self, Unavailable};
-use crate::archive::{self, Disk, Quorum};
+use crate::api::dependencies::RemoveError;
 use crate::conduit::{self, Outputs};
 use crate::config::Config;
+use crate::error::Unavailable;
 use crate::leader::Current;
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 use crate::line::Line;
-use crate::metric_store::{MetricStore, OfRegion, observe};
 use crate::proposer::Proposer;
 use crate::raft::membership::MembershipError;
 use crate::raft::sessions::{LogStream as PeerLogStream, Sessions as PeerSessions};
 use crate::raft::{Consensus, ControllerId, Storage};
 use crate::samples::News;
+use crate::services::cloudwatch::collect;
 use crate::session::Sessions;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
 use crate::session::usage::AskError;
+use crate::store::logs::{self, Disk, Quorum};
+use crate::store::metrics::{MetricStore, OfRegion};
 use crate::traffic::Heard;
 
 mod conduits;
@@ -401,7 +403,7 @@ impl api::MetricSource for Measures {
     }
 
     async fn put(&self, request: peer::StoreMetricsRequest) -> usize {
-        observe::spread(&self.store, &self.consensus, request).await
+        collect::spread(&self.store, &self.consensus, request).await
     }
 }
 
@@ -466,7 +468,7 @@ pub(crate) fn open_archive(
     config: &Config,
     entropy: &Entropy,
     shutdown: &Shutdown,
-) -> Result<Option<Disk>, archive::OpenError> {
+) -> Result<Option<Disk>, logs::OpenError> {
     let Some(data_dir) = storage.directory() else { return Ok(None) };
     let (disk, writer) = Disk::open(data_dir, config.log_archive_mib << 20)?;
     let writing = writer.run(shutdown.token().clone(), entropy.clone());

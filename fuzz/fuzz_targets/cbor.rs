@@ -1,7 +1,7 @@
 //! Any CBOR, as any message.
 #![no_main]
 
-use berth_controller::aws::fuzz::cbor;
+use berth_controller::protocol::fuzz::cbor;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (u16, &[u8])| {

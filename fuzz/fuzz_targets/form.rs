@@ -1,7 +1,7 @@
 //! Any form, as any message: it is read or refused.
 #![no_main]
 
-use berth_controller::aws::fuzz::form;
+use berth_controller::protocol::fuzz::form;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (u16, &[u8])| {

@@ -1,7 +1,7 @@
 //! Any signature of any request: it is refused, and nothing panics.
 #![no_main]
 
-use berth_controller::aws::fuzz::signature;
+use berth_controller::protocol::fuzz::signature;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (&str, &str, &[u8])| {

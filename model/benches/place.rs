@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use berth_model::command::{Command, TaskReport};
-use berth_model::id::{ClusterName, Ids, InstanceId, TaskId};
-use berth_model::placement::{PackField, PlacementRules, SpreadField, Strategy};
+use berth_model::command::Command;
+use berth_model::core::id::{ClusterName, Ids, InstanceId, TaskId};
+use berth_model::ecs::command::TaskReport;
+use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
+use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::plan::service::plan;
+use berth_model::ecs::service::Service;
+use berth_model::ecs::task::TaskStatus;
 use berth_model::plan::Policy;
-use berth_model::plan::placement::{Counted, Placer, Request};
-use berth_model::plan::service::plan;
-use berth_model::service::Service;
-use berth_model::task::TaskStatus;
 
 #[path = "../tests/sim/fixture.rs"]
 mod fixture;

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use berth_model::id::{ClusterName, InstanceId};
-use berth_model::placement::{PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::plan::placement::{Counted, Placer, Request};
-use berth_model::resource::{Requirements, fits};
-use berth_model::service::Service;
-use berth_model::task_definition::TaskDefinition;
+use berth_model::core::id::{ClusterName, InstanceId};
+use berth_model::ecs::placement::{PackField, PlacementRules, SpreadField, Strategy};
+use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::resource::{Requirements, fits};
+use berth_model::ecs::service::Service;
+use berth_model::ecs::task_definition::TaskDefinition;
 
 #[path = "../tests/sim/fixture.rs"]
 mod fixture;

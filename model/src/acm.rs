@@ -7,11 +7,16 @@ use std::time::Duration;
 use berth_proto::acm::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use crate::arn::Scope;
-use crate::id::Generation;
-use crate::state::State;
-use crate::time::Timestamp;
-use crate::wire::Wire;
+use crate::core::arn::Scope;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::Generation;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+
+pub(crate) mod apply;
+pub mod limits;
+pub mod validate;
+mod view;
 
 /// A certificate that somebody brought, or that is issued.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -121,29 +126,7 @@ impl Certificate {
     }
 }
 
-// === impl State ===
-
-impl State {
-    /// Every certificate, by id.
-    pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
-        self.certificates.values().map(AsRef::as_ref)
-    }
-
-    /// The certificate of an ARN.
-    pub fn certificate(&self, arn: &str) -> Option<&Certificate> {
-        let id = arn.rsplit('/').next()?;
-        let found = self.certificates.get(id).map(AsRef::as_ref);
-        found.filter(|found| self::arn(&found.id, &self.scope) == arn)
-    }
-
-    /// The load balancers of which a listener has a certificate.
-    pub fn certificate_users<'a>(
-        &'a self,
-        arn: &'a str,
-    ) -> impl Iterator<Item = &'a crate::elb::LoadBalancer> {
-        let has = move |balancer: &&crate::elb::LoadBalancer| {
-            balancer.listeners.iter().flat_map(crate::elb::Listener::certificates).any(|named| named == arn)
-        };
-        self.elb.balancers().filter(has)
-    }
+/// The refusal to delete a certificate that a listener has.
+pub(crate) fn in_use(arn: &str) -> ApiError {
+    ApiError::new(Exception::ResourceInUse, format!("Certificate {arn} is in use."))
 }

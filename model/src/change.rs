@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ClusterName, InstanceId, ServiceKey, TaskDefinitionKey, TaskId};
+use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskDefinitionKey, TaskId};
 
 /// Something that changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,25 +10,29 @@ use berth_proto::cloudwatch::v1 as pb;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
-use crate::arn::Scope;
-use crate::id::Generation;
-use crate::state::State;
-use crate::time::Timestamp;
-use crate::wire::Wire;
+use crate::core::arn::Scope;
+use crate::core::id::Generation;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
 
+pub(crate) mod apply;
 pub mod budget;
 mod composite;
 pub mod evaluate;
+pub mod histogram;
+pub mod limits;
 pub mod math;
 pub mod metric;
 pub mod mute;
 mod order;
 pub mod page;
+pub mod plan;
 pub mod query;
 pub mod rule;
 pub mod search;
-pub mod spread;
 pub mod suppress;
+pub mod validate;
+mod view;
 
 use evaluate::{AlarmState, Comparison, Missing, Need};
 use metric::{Metric, Statistic};
@@ -289,14 +293,5 @@ impl Alarm {
             AlarmState::Alarm => &self.spec.alarm_actions,
             AlarmState::InsufficientData => &self.spec.insufficient_data_actions,
         }
-    }
-}
-
-// === impl State ===
-
-impl State {
-    /// Alarms.
-    pub fn cloudwatch(&self) -> &Tables {
-        &self.cloudwatch
     }
 }

@@ -9,10 +9,14 @@ use berth_proto::codedeploy::v1 as pb;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Generation, ServiceDeploymentId, ServiceKey};
-use crate::state::State;
-use crate::time::Timestamp;
-use crate::wire::Wire;
+use crate::core::id::{Generation, ServiceDeploymentId, ServiceKey};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+
+pub(crate) mod apply;
+pub mod limits;
+pub mod validate;
+mod view;
 
 /// Everything of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -20,7 +24,7 @@ pub struct Tables {
     /// By name.
     #[serde(default)]
     pub(crate) applications: OrdMap<String, Arc<Application>>,
-    /// Oldest first; bounded by [`crate::limits::CODE_DEPLOYMENTS`].
+    /// Oldest first; bounded by [`limits::CODE_DEPLOYMENTS`].
     #[serde(default)]
     pub(crate) deployments: Vector<Arc<Deployment>>,
 }
@@ -98,14 +102,5 @@ impl Tables {
     /// Every deployment that is remembered, the newest first.
     pub fn deployments(&self) -> impl Iterator<Item = &Deployment> {
         self.deployments.iter().rev().map(AsRef::as_ref)
-    }
-}
-
-// === impl State ===
-
-impl State {
-    /// Deployments by CodeDeploy.
-    pub fn codedeploy(&self) -> &Tables {
-        &self.codedeploy
     }
 }

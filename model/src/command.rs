@@ -5,46 +5,34 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::acm;
-use crate::arn::Scope;
-use crate::attribute::Attributes;
-use crate::autoscaling;
-use crate::capacity_provider::CapacityProvider;
-use crate::cloudwatch;
-use crate::cluster::Cluster;
-use crate::codedeploy;
-use crate::container_instance::{ContainerInstance, InstanceStatus};
-use crate::discovery;
-use crate::elb;
-use crate::fit::Refused;
-use crate::gateway;
-use crate::iam::{IdentityProvider, Role};
-use crate::id::{ClusterName, Generation, InstanceId, Region, ServiceKey, TaskDefinitionKey, TaskId};
-use crate::key::AccessKey;
-use crate::log::LogGroup;
-use crate::messagepack::{self, Malformed};
-use crate::network::security_group::SecurityGroup;
-use crate::service::Service;
-use crate::task::{Observed, StopCode, Task};
-use crate::task_definition::{Tag, TaskDefinition};
-use crate::time::Timestamp;
-use crate::volume;
-
-mod queue;
-mod reply;
-mod rollout;
-mod secret;
-mod service;
-
-pub use secret::{ChangeSecret, Deletion, LabelParameter, MoveSecretStage, PutParameter, TagParameter};
-
-pub use queue::{PlaceTasks, Placing, QueueTasks};
-pub use reply::{Outcome, RefusedTask, Rejection, Reply};
-pub use rollout::{
-    ChangeTaskSets, ContinueServiceDeployment, RecordHook, RollBackService, RolloutStep,
-    StopServiceDeployment, TaskSetChange,
+use crate::core::arn::Scope;
+use crate::core::id::{ClusterName, InstanceId, Region, ServiceKey, TaskDefinitionKey, TaskId};
+use crate::core::messagepack::{self, Malformed};
+use crate::core::time::Timestamp;
+use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::attribute::Attributes;
+use crate::ecs::capacity_provider::CapacityProvider;
+use crate::ecs::cluster::Cluster;
+use crate::ecs::command::{
+    AccountSetting, AdvanceService, ChangeTaskSets, ContinueServiceDeployment, PlaceTasks, QueueTasks,
+    RecordHook, RecordRefusal, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks,
+    StopServiceDeployment, StopTasks, Tagging, TaskNote, TaskProtection, TaskReport,
 };
-pub use service::{AdvanceService, NewDeployment, ServiceUpdate};
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::gateway;
+use crate::ecs::service::Service;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::elbv2::{self, StandingNote};
+use crate::iam::access_key::AccessKey;
+use crate::iam::{IdentityProvider, Role};
+use crate::logs::LogGroup;
+use crate::secretsmanager::command::{ChangeSecret, MoveSecretStage};
+use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
+use crate::{acm, application_autoscaling, cloudwatch, codedeploy, servicediscovery, volume};
+
+mod reply;
+
+pub use reply::{Outcome, RefusedTask, Rejection, Reply};
 
 /// A command on its way through the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -198,7 +186,7 @@ pub enum Command {
     /// The agent of an instance ended in order: its tasks run on, and it gets no others until it is back.
     EndAgent(InstanceId),
     /// Records the result of an agent's health checks.
-    SetInstanceHealth(InstanceId, crate::instance_health::Checks),
+    SetInstanceHealth(InstanceId, crate::ecs::instance_health::Checks),
     /// Makes a role, or replaces it by its next generation.
     PutRole(Box<Role>),
     /// Takes a role out.
@@ -208,17 +196,17 @@ pub enum Command {
     /// Takes an identity provider out.
     DeleteIdentityProvider(String),
     /// Changes load balancers and target groups.
-    Elb(elb::Command),
+    Elb(elbv2::Command),
     /// Changes certificates.
     Acm(acm::Command),
     /// Changes names of services.
-    Discovery(Box<discovery::Command>),
+    Discovery(Box<servicediscovery::Command>),
     /// All of them in one entry, or none.
     Together(Vec<Self>),
     /// Records how tasks stand with the load balancers of their services. From the traffic planner.
     NoteStandings(Vec<StandingNote>),
     /// Changes what scales, or scales it.
-    Autoscaling(Box<autoscaling::Command>),
+    Autoscaling(Box<application_autoscaling::Command>),
     /// Changes what CodeDeploy knows.
     CodeDeploy(Box<codedeploy::Command>),
     /// Changes alarms.
@@ -227,24 +215,6 @@ pub enum Command {
     Gateway(gateway::Command),
     /// Changes persistent volumes.
     Volume(Box<volume::Command>),
-}
-
-/// How a task stands with the load balancers of its service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandingNote {
-    /// The task.
-    pub task: TaskId,
-    /// How it stands.
-    pub standing: elb::Standing,
-}
-
-/// A line about a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskNote {
-    /// The task.
-    pub task: TaskId,
-    /// For people.
-    pub message: String,
 }
 
 /// A command for a region.
@@ -256,56 +226,6 @@ pub struct InRegion {
     pub command: Box<Command>,
 }
 
-/// Tags to put on a resource and to take away.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tagging {
-    /// The resource.
-    pub resource: Taggable,
-    /// To put; one with the key of another takes its place.
-    pub put: Vec<Tag>,
-    /// Keys of those to take away.
-    pub remove: Vec<String>,
-}
-
-/// What has tags.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Taggable {
-    /// A cluster.
-    Cluster(ClusterName),
-    /// A service.
-    Service(ServiceKey),
-    /// A revision of a task definition.
-    TaskDefinition(TaskDefinitionKey),
-    /// A task.
-    Task(TaskId),
-    /// A container instance.
-    Instance(InstanceId),
-    /// A capacity provider.
-    CapacityProvider(String),
-    /// A gateway.
-    Gateway(String),
-}
-
-/// A setting of the account.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccountSetting {
-    /// Whose it is; `None` is the default of all.
-    pub principal: Option<String>,
-    /// Its name.
-    pub name: String,
-    /// `None` takes it back.
-    pub value: Option<String>,
-}
-
-/// Tasks to protect from scale-in.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskProtection {
-    /// The tasks.
-    pub tasks: Vec<TaskId>,
-    /// Until when; `None` ends the protection.
-    pub until: Option<Timestamp>,
-}
-
 /// What a new deployment is born with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
@@ -315,55 +235,6 @@ pub struct Bootstrap {
     pub scope: Scope,
     /// The first keys.
     pub keys: Vec<AccessKey>,
-}
-
-/// What became of the last attempt to place tasks of a service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordRefusal {
-    /// The service.
-    pub key: ServiceKey,
-    /// The generation that the planner saw.
-    pub generation: Generation,
-    /// Why they found no place; `None` when they did.
-    pub refused: Option<Refused>,
-}
-
-/// Tasks to start.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct StartTasks {
-    /// For a service: which, and the generation that the planner saw.
-    pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks, each with its instance. One that does not fit any more is refused alone. At most
-    /// [`crate::limits::TASKS_PER_COMMAND`].
-    pub tasks: Vec<Task>,
-}
-
-/// Tasks that should stop.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StopTasks {
-    /// For a service: which, and the generation that the planner saw.
-    pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks. One that should stop already keeps its first reason.
-    pub tasks: Vec<TaskId>,
-    /// The kind of reason.
-    pub code: StopCode,
-    /// The reason.
-    pub reason: String,
-}
-
-/// Instances to set ACTIVE or DRAINING.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetInstanceStatus {
-    /// The instances.
-    pub ids: Vec<InstanceId>,
-    /// ACTIVE or DRAINING.
-    pub status: InstanceStatus,
-    /// When what is left of services' tasks on DRAINING instances is stopped.
-    #[serde(default)]
-    pub deadline: Option<Timestamp>,
-    /// Whether tasks that no service wants are stopped then as well.
-    #[serde(default)]
-    pub stop_standalone: bool,
 }
 
 // === impl Command ===
@@ -389,24 +260,6 @@ impl Command {
                 | Self::InRegion(_)
         )
     }
-}
-
-// === impl SetInstanceStatus ===
-
-impl SetInstanceStatus {
-    /// Sets a status, without a deadline for what is on the instances.
-    pub fn new(ids: Vec<InstanceId>, status: InstanceStatus) -> Self {
-        Self { ids, status, deadline: None, stop_standalone: false }
-    }
-}
-
-/// What an agent saw of one task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskReport {
-    /// The task.
-    pub task: TaskId,
-    /// All of it.
-    pub observed: Observed,
 }
 
 /// What is over and was kept long enough.

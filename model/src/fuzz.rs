@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::arn::Scope;
-use crate::attribute::expression::Expression as Placement;
 use crate::cloudwatch::mute::length;
 use crate::cloudwatch::rule::Rule;
 use crate::cloudwatch::search::Search;
+use crate::codedeploy::validate::is_app_spec;
 use crate::command::Envelope;
+use crate::core::arn::Scope;
+use crate::core::schedule::Schedule;
+use crate::core::time::Timestamp;
+use crate::ecs::attribute::expression::Expression as Placement;
 use crate::iam::trust::is_policy;
-use crate::log::pattern::Pattern;
-use crate::schedule::Schedule;
-use crate::time::Timestamp;
-use crate::validate::codedeploy::is_app_spec;
+use crate::logs::pattern::Pattern;
 
-mod queries;
+pub mod queries;
 
 pub use queries::queries;
 

@@ -5,11 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::Generation;
-use crate::state::State;
-use crate::time::Timestamp;
+use crate::core::id::Generation;
+use crate::core::time::Timestamp;
 
+pub mod access_key;
+pub(crate) mod apply;
+pub mod limits;
 pub mod trust;
+pub mod validate;
+mod view;
 
 /// A role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,28 +55,4 @@ pub struct IdentityProvider {
     pub created_at: Timestamp,
     /// What people mark it with.
     pub tags: BTreeMap<String, String>,
-}
-
-// === impl State ===
-
-impl State {
-    /// The role of this name.
-    pub fn role(&self, name: &str) -> Option<&Role> {
-        self.roles.get(name).map(AsRef::as_ref)
-    }
-
-    /// Every role, by name.
-    pub fn roles(&self) -> impl Iterator<Item = &Role> {
-        self.roles.values().map(AsRef::as_ref)
-    }
-
-    /// The identity provider with this URL, without the scheme.
-    pub fn identity_provider(&self, place: &str) -> Option<&IdentityProvider> {
-        self.identity_providers.get(place).map(AsRef::as_ref)
-    }
-
-    /// Every identity provider.
-    pub fn identity_providers(&self) -> impl Iterator<Item = &IdentityProvider> {
-        self.identity_providers.values().map(AsRef::as_ref)
-    }
 }

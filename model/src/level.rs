@@ -9,8 +9,9 @@ use std::sync::Arc;
 use berth_proto::ecs::v1 as pb;
 
 use crate::acm;
-use crate::command::{Command, QueueTasks, RolloutStep, StartTasks, Taggable};
-use crate::placement::Decision;
+use crate::command::Command;
+use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable};
+use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
@@ -39,7 +40,7 @@ fn is_stateful(spec: &pb::Service) -> bool {
 /// Whether a service has a restart policy or network aliases.
 fn has_compose_settings(spec: &pb::Service) -> bool {
     spec.restart_policy.is_some()
-        || !crate::discovery::alias::of(spec.service_connect_configuration.as_ref()).is_empty()
+        || !crate::servicediscovery::view::alias::of(spec.service_connect_configuration.as_ref()).is_empty()
 }
 
 /// Whether a service has two target groups of one load balancer.

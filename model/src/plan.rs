@@ -3,39 +3,16 @@
 //! A planner is a function. It is called for a key, never told what changed, and does the same after a restart with no
 //! memory. It has no retries: it says when it wants to be called again.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::command::{Command, StopTasks};
-use crate::id::{ServiceKey, TaskId};
-use crate::limits::{STOPPED_TASKS, TASKS_PER_COMMAND};
-use crate::state::State;
-use crate::task::{StopCode, Task};
-use crate::time::Timestamp;
-
-pub mod address;
-pub mod alarm;
-pub mod autoscaling;
-pub mod drain;
-pub mod gpu;
-pub mod instance;
-pub mod interruption;
-pub mod placement;
-pub mod prefetch;
-pub mod queue;
-pub mod reaper;
-pub mod rebalance;
-pub mod scale_in;
-pub mod service;
-pub mod traffic;
-
-mod deployment;
-mod ranking;
+use crate::command::Command;
+use crate::core::limits::STOPPED_TASKS;
+use crate::core::time::Timestamp;
 
 /// What a planner wants done.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// In order; at most [`crate::limits::COMMANDS_PER_PLAN`].
+    /// In order; at most [`crate::ecs::limits::COMMANDS_PER_PLAN`].
     pub commands: Vec<Command>,
     /// When to look again even if nothing changes.
     pub next_wake: Option<Timestamp>,
@@ -83,26 +60,6 @@ impl Plan {
         self.notes.extend(other.notes);
         if let Some(at) = other.next_wake {
             self.wake_at(at);
-        }
-    }
-
-    /// Tells tasks to stop, whoever wants them.
-    fn stop(&mut self, view: &State, tasks: &[&Task], code: StopCode, reason: &str) {
-        let mut by_service: BTreeMap<Option<ServiceKey>, Vec<TaskId>> = BTreeMap::new();
-        for task in tasks {
-            by_service.entry(task.service()).or_default().push(task.id);
-        }
-        for (key, tasks) in by_service {
-            let service = key.and_then(|key| view.service(&key));
-            let service = service.map(|service| (service.key.clone(), service.generation));
-            for tasks in tasks.chunks(TASKS_PER_COMMAND) {
-                self.commands.push(Command::StopTasks(StopTasks {
-                    service: service.clone(),
-                    tasks: tasks.to_vec(),
-                    code,
-                    reason: reason.to_owned(),
-                }));
-            }
         }
     }
 }

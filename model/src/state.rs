@@ -10,39 +10,34 @@ use imbl::{OrdMap, OrdSet, Vector};
 use serde::{Deserialize, Serialize};
 
 use crate::acm::Certificate;
-use crate::arn::Scope;
-use crate::autoscaling;
-use crate::capacity_provider::CapacityProvider;
-use crate::cloudwatch;
-use crate::cluster::{Cluster, ClusterStatus};
-use crate::codedeploy;
-use crate::container_instance::ContainerInstance;
-use crate::discovery;
-use crate::elb;
-use crate::gateway;
-use crate::iam::{IdentityProvider, Role};
-use crate::id::{
+use crate::core::arn::Scope;
+use crate::core::id::{
     ClusterName, Family, InstanceId, Region, Revision, ServiceKey, ServiceName, TaskDefinitionKey, TaskId,
 };
-use crate::key::AccessKey;
-use crate::log::LogGroup;
-use crate::network::security_group::SecurityGroup;
-use crate::parameter::Parameter;
-use crate::secret::Secret;
-use crate::service::{Service, ServiceStatus};
-use crate::task::Task;
-use crate::task_definition::TaskDefinition;
-use crate::time::Timestamp;
+use crate::core::time::Timestamp;
+use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::capacity_provider::CapacityProvider;
+use crate::ecs::cluster::{Cluster, ClusterStatus};
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::gateway;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::Task;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::iam::access_key::AccessKey;
+use crate::iam::{IdentityProvider, Role};
+use crate::logs::LogGroup;
+use crate::secretsmanager::Secret;
+use crate::ssm::parameter::Parameter;
 use crate::volume::Volume;
+use crate::{application_autoscaling, cloudwatch, codedeploy, elbv2, servicediscovery};
 
-mod companion;
 mod history;
 mod index;
+mod intern;
 pub mod invariant;
 mod listing;
 mod region;
-mod renewal;
-mod share;
+mod restore;
 pub mod snapshot;
 
 pub use history::{Ended, HistoryEntry};
@@ -65,7 +60,7 @@ pub struct State {
     pub(crate) level: u32,
     /// When the cluster was last restored from a backup or recovered from one controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) restored_at: Option<crate::time::Timestamp>,
+    pub(crate) restored_at: Option<crate::core::time::Timestamp>,
     /// What stands in ARNs.
     pub(crate) scope: Scope,
     pub(crate) keys: OrdMap<String, AccessKey>,
@@ -102,14 +97,14 @@ pub struct State {
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) identity_providers: OrdMap<String, Arc<IdentityProvider>>,
     /// Load balancers.
-    #[serde(default, skip_serializing_if = "elb::Tables::is_empty")]
-    pub(crate) elb: elb::Tables,
+    #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
+    pub(crate) elb: elbv2::Tables,
     /// Names of services.
-    #[serde(default, skip_serializing_if = "discovery::Tables::is_empty")]
-    pub(crate) discovery: discovery::Tables,
+    #[serde(default, skip_serializing_if = "servicediscovery::Tables::is_empty")]
+    pub(crate) discovery: servicediscovery::Tables,
     /// Services that grow and shrink with their load.
-    #[serde(default, skip_serializing_if = "autoscaling::Tables::is_empty")]
-    pub(crate) autoscaling: autoscaling::Tables,
+    #[serde(default, skip_serializing_if = "application_autoscaling::Tables::is_empty")]
+    pub(crate) autoscaling: application_autoscaling::Tables,
     /// Alarms.
     #[serde(default, skip_serializing_if = "cloudwatch::Tables::is_empty")]
     pub(crate) cloudwatch: cloudwatch::Tables,
@@ -357,7 +352,7 @@ impl State {
 
     /// Whether a deployment waits for this task to stop. It does not wait for a lost instance or a hung runtime.
     pub fn awaits_stop(&self, task: &Task) -> bool {
-        let is_stopping = task.desired == crate::task::DesiredStatus::Stopped;
+        let is_stopping = task.desired == crate::ecs::task::DesiredStatus::Stopped;
         self.instance(task.instance).is_some_and(|instance| {
             instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
         })

@@ -1,4 +1,5 @@
-//! From a request to a command, or to the exception that ECS would throw. Every text that the API answers is here.
+//! From a request to a command, or to the exception that ECS would throw. This is what each service's
+//! `validate` module builds on.
 //!
 //! Pure: a request, the view and an [`Admission`] go in, commands (for calls that change something) or references into
 //! the view (for calls that read) come out. Handlers propose the one and render the other; they decide nothing.
@@ -11,50 +12,13 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::command::Command;
-use crate::elb::address::Pool;
-use crate::error::{ApiError, Exception};
-use crate::id::Ids;
-use crate::time::Timestamp;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::Ids;
+use crate::core::page;
+use crate::core::time::Timestamp;
+use crate::elbv2::address::Pool;
 
-pub mod account_setting;
-pub mod acm;
-pub mod autoscaling;
-pub mod capacity_provider;
-pub mod cloudwatch;
-pub mod cluster;
-pub mod codedeploy;
-pub mod container_instance;
-pub mod daemon;
-pub mod discovery;
-mod draft;
-pub mod elb;
-pub mod execute_command;
-pub mod express_gateway_service;
-pub mod gateway;
-pub mod iam;
-pub mod key;
-mod launch;
-pub mod log;
-pub mod name;
-pub mod page;
-pub mod parameter;
-mod placement;
-pub mod report;
-pub mod scheduler;
-pub mod secret;
-pub mod security_group;
-pub mod service;
-pub mod service_deployment;
-pub mod session;
-pub mod state_change;
-pub mod tag;
-pub mod tagging;
-pub mod task;
-pub mod task_definition;
-pub mod task_endpoint;
-pub mod task_protection;
-pub mod task_set;
-pub mod volume;
+pub(crate) mod draft;
 
 /// What a request may know besides itself and the view.
 #[derive(Clone, Debug)]
@@ -88,22 +52,22 @@ pub type Found<'a, T> = Result<(Vec<&'a T>, Vec<pb::Failure>), ApiError>;
 pub type Listed<T> = Result<page::Page<T>, ApiError>;
 
 /// An entry of `failures`, which stands beside what could be done.
-fn failure(arn: String, reason: impl Into<String>, detail: Option<&str>) -> pb::Failure {
+pub(crate) fn failure(arn: String, reason: impl Into<String>, detail: Option<&str>) -> pb::Failure {
     pb::Failure { arn: Some(arn), reason: Some(reason.into()), detail: detail.map(str::to_owned) }
 }
 
 /// ECS has it, and this deployment does not. Refusing it is better than leaving it out without a word.
-fn unsupported(what: &str) -> ApiError {
+pub(crate) fn unsupported(what: &str) -> ApiError {
     ApiError::new(Exception::UnsupportedFeature, format!("{what} is not supported yet."))
 }
 
 /// A text that has to be there: `Cluster can not be blank.`
-fn given<'a>(what: &str, text: Option<&'a str>) -> Result<&'a str, ApiError> {
+pub(crate) fn given<'a>(what: &str, text: Option<&'a str>) -> Result<&'a str, ApiError> {
     text.filter(|text| !text.is_empty()).ok_or_else(|| ApiError::invalid(format!("{what} can not be blank.")))
 }
 
 /// Refuses a list that is empty or too long: `Tasks cannot be empty.`
-fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiError> {
+pub(crate) fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiError> {
     if names.is_empty() {
         return Err(ApiError::invalid(format!("{what} cannot be empty.")));
     }
@@ -114,4 +78,4 @@ fn check_names(what: &str, names: &[String], limit: usize) -> Result<(), ApiErro
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

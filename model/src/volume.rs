@@ -9,11 +9,14 @@ use berth_proto::agent::v1::{self as agent, persistent_volume};
 use berth_proto::ecs::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ClusterName, InstanceId, Revision, ServiceName};
-use crate::time::Timestamp;
+use crate::core::id::{ClusterName, InstanceId, Revision, ServiceName};
+use crate::core::time::Timestamp;
 
-pub mod lookup;
-pub mod placement;
+pub(crate) mod apply;
+pub mod limits;
+pub mod obstacle;
+pub mod validate;
+pub mod view;
 
 /// The attribute of instances whose agents support persistent volumes.
 pub const CAPABILITY: &str = "berth.capability.persistent-volumes";

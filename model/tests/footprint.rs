@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use berth_model::command::{Command, Envelope, TaskReport};
+use berth_model::command::{Command, Envelope};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::command::TaskReport;
+use berth_model::ecs::task::{ContainerObservation, ContainerStatus, Health, Observed, TaskStatus};
 use berth_model::state::State;
-use berth_model::task::{ContainerObservation, ContainerStatus, Health, Observed, TaskStatus};
-use berth_model::time::Timestamp;
 
 #[path = "sim/fixture.rs"]
 mod fixture;
@@ -67,7 +68,7 @@ fn a_running_task_costs_little_memory() {
     for number in 0..INSTANCES {
         let id = u128::try_from(number).expect("small") + 1;
         let mut instance = fixture::instance(id, "a", 1_000_000, 1_000_000);
-        instance.id = berth_model::id::InstanceId::new(id);
+        instance.id = berth_model::core::id::InstanceId::new(id);
         apply(&mut state, Command::RegisterInstance(Box::new(instance)));
     }
     let definition = fixture::definition("web", 1, 10, 10);
@@ -91,7 +92,7 @@ fn a_running_task_costs_little_memory() {
             let key = service.key.clone();
             let generation = state.service(&key).expect("made").generation;
             let start =
-                berth_model::command::StartTasks { service: Some((key, generation)), tasks: vec![task] };
+                berth_model::ecs::command::StartTasks { service: Some((key, generation)), tasks: vec![task] };
             apply(&mut state, Command::StartTasks(start));
             let reports = vec![TaskReport { task: task_id, observed: observed(id) }];
             apply(&mut state, Command::ReportTasks { instance, reports });

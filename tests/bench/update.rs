@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use berth_model::time::Timestamp;
+use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::ecs::v1::{ServiceDeployment, ServiceDeploymentStatus, Task};
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};

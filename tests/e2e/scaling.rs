@@ -9,7 +9,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use berth_model::time::Timestamp;
+use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_proto::cloudwatch::v1 as watch;
 use berth_proto::ecs::v1 as ecs;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::network::{hardware_address, hardware_text, host_name};
-use berth_model::task::step::{Health, Stage};
+use berth_model::ec2::network::{hardware_address, hardware_text, host_name};
+use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::AwsName as _;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;

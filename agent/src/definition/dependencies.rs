@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_model::task::step::{self, Condition, Dependency};
+use berth_model::ecs::task::step::{self, Condition, Dependency};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::{firelens, limits};

@@ -1,6 +1,6 @@
 //! What a task takes of its instance, and what it still takes when some of its containers have ended.
 
-use berth_model::resource::Requirements;
+use berth_model::ecs::resource::Requirements;
 use berth_proto::ecs::v1 as ecs;
 
 use super::Definition;

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use berth_model::resource::{Requirements, Shortage, fits};
-use berth_model::task::step::Action;
+use berth_model::ecs::resource::{Requirements, Shortage, fits};
+use berth_model::ecs::task::step::Action;
 
 use super::Loop;
 use super::operation::has_port_ranges;

@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::resource::Requirements;
-use berth_model::task::step::Action;
+use berth_model::ecs::resource::Requirements;
+use berth_model::ecs::task::step::Action;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::resource::Capacity;
+use berth_model::ecs::resource::Capacity;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as wire;

@@ -93,7 +93,8 @@ impl Loop {
     fn believed_running(&self) -> Vec<String> {
         let containers = self.tasks.values().flat_map(Task::containers);
         let running = containers.filter(|container| {
-            container.seen.stage == berth_model::task::step::Stage::Running && container.seen.busy.is_none()
+            container.seen.stage == berth_model::ecs::task::step::Stage::Running
+                && container.seen.busy.is_none()
         });
         running
             .filter_map(|container| container.runtime_id.clone())

@@ -1,7 +1,7 @@
 //! From what the runtime kept to events: pieces of a line are joined, lines of one event are joined, and each event gets the
 //! position that it has however often it is read.
 
-use berth_model::arn::fnv128;
+use berth_model::core::arn::fnv128;
 use berth_proto::agent::v1 as wire;
 use regex::Regex;
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_model::discovery::connect::PROXY;
-use berth_model::network::Block;
+use berth_model::ec2::network::Block;
+use berth_model::servicediscovery::view::connect::PROXY;
 use berth_process::presence::{self, Status};
 use berth_process::shutdown::OnError;
 use berth_proto::agent::v1 as wire;

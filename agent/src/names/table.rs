@@ -72,7 +72,7 @@ pub(super) fn merge(told: &mut wire::Names, news: wire::Names) {
         *told = news;
         return;
     }
-    berth_model::discovery::alias::merge(&mut told.networks, &news);
+    berth_model::servicediscovery::view::alias::merge(&mut told.networks, &news);
     told.zones = news.zones;
     let changed: BTreeSet<&str> = news
         .names

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_model::discovery::alias;
+use berth_model::servicediscovery::view::alias;
 use berth_proto::agent::v1 as wire;
 
 use super::virtual_ip::VirtualIps;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use berth_model::discovery::connect;
-use berth_model::network::Block;
+use berth_model::ec2::network::Block;
+use berth_model::servicediscovery::view::connect;
 
 use super::fleet::{End, Fleet, Group, Rule};
 use super::link::{OVERLAY, TaskLink};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use berth_model::network::{Block, PublicKey};
+use berth_model::ec2::network::{Block, PublicKey};
 use berth_proto::agent::v1 as wire;
 
 /// The network of all tasks, as far as this instance needs it.
@@ -91,7 +91,7 @@ impl Fleet {
 }
 
 fn block(text: &str) -> Result<Block, String> {
-    text.parse().map_err(|error: berth_model::network::ParseBlockError| error.to_string())
+    text.parse().map_err(|error: berth_model::ec2::network::ParseBlockError| error.to_string())
 }
 
 /// An id becomes part of a name in the rules: what could be anything else there is no id.

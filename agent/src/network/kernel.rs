@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use berth_model::network::{Block, PublicKey, hardware_address};
+use berth_model::ec2::network::{Block, PublicKey, hardware_address};
 use berth_process::shutdown::{OnError, Shutdown};
 use futures::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use berth_model::network::hardware_address;
+use berth_model::ec2::network::hardware_address;
 
 /// The one link over which hosts of other networks are reached.
 pub(super) const OVERLAY: &str = "berth-vx";

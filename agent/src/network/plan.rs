@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use berth_model::network::{Block, PublicKey, hardware_address};
+use berth_model::ec2::network::{Block, PublicKey, hardware_address};
 
 use super::fleet::Peer;
 use super::link::{OVERLAY, TUNNEL, TaskLink};

@@ -1,7 +1,7 @@
 //! One container of a task: how far it is, and what is to be said of it.
 
-use berth_model::port_range::PortRange;
-use berth_model::task::step::{Action, Health, Seen, Stage};
+use berth_model::core::port_range::PortRange;
+use berth_model::ecs::task::step::{Action, Health, Seen, Stage};
 use berth_proto::ecs::v1 as ecs;
 
 use crate::limits;

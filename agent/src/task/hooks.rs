@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::resource::Requirements;
+use berth_model::ecs::resource::Requirements;
 use berth_proto::ecs::v1 as ecs;
 
 use super::Task;

@@ -1,6 +1,6 @@
 //! What a task says of itself.
 
-use berth_model::task::step::{Health, Stage};
+use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use berth_model::task::step::Stage;
+use berth_model::ecs::task::step::Stage;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 

@@ -13,7 +13,7 @@ use berth_agent::report::Outbox;
 use berth_agent::runtime::docker::Docker;
 use berth_agent::runtime::{LogOptions, Runtime as _, label};
 use berth_agent::task::hooks::image::{Images, PullBehavior};
-use berth_model::resource::Capacity;
+use berth_model::ecs::resource::Capacity;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::Shutdown;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::arn::Scope;
-use berth_model::id::Region;
-use berth_model::key::{KeyStatus, Role};
+use berth_model::core::arn::Scope;
+use berth_model::core::id::Region;
+use berth_model::iam::access_key::{KeyStatus, Role};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{AccessKey, ClusterIdentity};
@@ -24,11 +24,13 @@ use http::request::Parts;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
+use super::Consensus;
 use super::error::{Error, IntoStatus, Unauthenticated};
-use super::{Consensus, Unavailable};
+use crate::error::Unavailable;
 
 mod access;
 pub(crate) mod grant;
+pub(crate) mod oidc;
 mod seal;
 pub(crate) mod session;
 mod verified;

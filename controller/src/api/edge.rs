@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::arn::uuid;
+use berth_model::core::arn::uuid;
 use berth_process::entropy::Entropy;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;

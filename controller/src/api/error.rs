@@ -7,12 +7,13 @@
 use std::collections::HashMap;
 
 use berth_model::command::Rejection;
-use berth_model::error::{ApiError, Exception};
+use berth_model::core::error::{ApiError, Exception};
 use berth_process::token;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::{ProposeError, Unavailable};
+use super::ProposeError;
+use crate::error::Unavailable;
 use crate::limits::RETRY_DELAY;
 
 /// The `domain` of every reason.

@@ -1,12 +1,12 @@
 //! Enforces the maximum lengths of AWS's API models, and Berth's limits on the size and depth of a request.
 //!
 //! Every protocol reaches the handlers as protobuf, so this is the one place for all of them. It reads the encoded
-//! request: nothing oversized is decoded. Minimum lengths and patterns are left to `model::validate`.
+//! request: nothing oversized is decoded. Minimum lengths and patterns are left to the model.
 
 use std::sync::LazyLock;
 
 use axum::extract::Request;
-use berth_model::error::{ApiError, Exception};
+use berth_model::core::error::{ApiError, Exception};
 use berth_proto::rpc::server::Check;
 use tonic::Status;
 use tower::util::MapRequestLayer;

@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::error::ApiError;
+use berth_model::core::error::ApiError;
 use berth_process::region::METADATA;
 
 use super::error::IntoStatus;

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::error::{ApiError, Exception};
+use berth_model::core::error::{ApiError, Exception};
 use berth_process::telemetry;
 use futures::FutureExt;
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::time::Timestamp;
+use berth_model::core::time::Timestamp;
 use berth_process::bucket::{Bucket, Rate};
 use berth_process::clock::Clock;
 use parking_lot::Mutex;

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use super::login::stranger;
 use super::{Console, REGION, answer, origin, refusal, text};
-use crate::aws::direct::{self, Answer, Fault};
+use crate::protocol::direct::{self, Answer, Fault};
 
 /// Bytes; what is shorter goes in a few packets anyway.
 const WORTH_PACKING: usize = 16 << 10;

@@ -11,7 +11,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use berth_model::change::Change;
-use berth_model::id::{Region, Revision};
+use berth_model::core::id::{Region, Revision};
 use form_urlencoded::parse;
 use futures::StreamExt as _;
 use http::{StatusCode, header};
@@ -22,9 +22,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::login::stranger;
 use super::{Console, origin, refusal, text};
 use crate::api::auth;
-use crate::aws::direct::Fault;
 use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
+use crate::protocol::direct::Fault;
 
 /// Whoever may not watch events may not watch changes either.
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";

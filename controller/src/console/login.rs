@@ -16,12 +16,12 @@ use subtle::ConstantTimeEq as _;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::{Console, answer, origin, refusal, text};
-use crate::api::Unavailable;
 use crate::api::auth::Principal;
 use crate::api::error::{Error, IntoStatus as _};
-use crate::aws::Transport;
-use crate::aws::direct::Fault;
+use crate::error::Unavailable;
 use crate::limits::{LOGIN_ADDRESSES, LOGIN_ATTEMPTS, LOGIN_DURATION, LOGIN_PERIOD};
+use crate::protocol::Transport;
+use crate::protocol::direct::Fault;
 
 /// Logins that failed, by address and period, and links that were used.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use http::{HeaderMap, Uri, header};
 
 use super::text;
-use crate::aws::direct::Fault;
+use crate::protocol::direct::Fault;
 
 /// Sent with everything that changes something; a page of another site cannot add it without being asked about first.
 const MARK: &str = "x-berth-console";

@@ -22,9 +22,9 @@ use tonic::transport::server::TcpConnectInfo;
 use super::login::stranger;
 use super::{Console, origin};
 use crate::api::auth::Principal;
-use crate::aws::opener::Opener;
 use crate::conduit::Outputs;
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+use crate::protocol::exec::Opener;
 
 /// How long a page may take to say what it wants.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,15 +1,15 @@
 //! The handle that the rest of the controller holds: start, look, read, stop.
 //!
-//! Writes have a door of their own, [`Proposer`]; who takes part is changed in [`super::membership`].
+//! Writes have a door of their own, [`crate::proposer::Proposer`]; who takes part is changed in [`super::membership`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use berth_model::id::Revision;
+use berth_model::core::id::Revision;
+use berth_model::core::time::Timestamp;
 use berth_model::state::View;
-use berth_model::time::Timestamp;
 use berth_process::clock::Clock;
 use berth_process::clock::steady::Steady;
 use berth_process::entropy::Entropy;
@@ -43,7 +43,6 @@ use super::submit::{self, Submitter};
 use super::{Config, ControllerId, OpenRaft, TypeConfig, compaction};
 use crate::budget::Space;
 use crate::feed::{self, Feed};
-use crate::proposer::Proposer;
 
 /// A running member of the controllers' group, or one that is about to become a member. Cheap to clone.
 #[derive(Clone)]
@@ -232,11 +231,6 @@ impl Consensus {
     /// Where the controllers are.
     pub fn directory(&self) -> watch::Receiver<Directory> {
         self.0.directory.clone()
-    }
-
-    /// The door for writes.
-    pub fn proposer(&self) -> Proposer {
-        Proposer::new(self.clone())
     }
 
     /// A view that has every write which was acknowledged before this was called, by whichever controller.

@@ -36,7 +36,7 @@ pub struct Leader {
 #[error("consensus has stopped")]
 pub struct Stopped(#[source] Fatal<ControllerId>);
 
-type Metrics = RaftMetrics<ControllerId, BasicNode>;
+pub(super) type Metrics = RaftMetrics<ControllerId, BasicNode>;
 
 /// Keeps `leadership` up to date until openraft ends.
 pub(super) async fn follow(

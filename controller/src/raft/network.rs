@@ -10,7 +10,7 @@ mod pending;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::messagepack::{self, Malformed};
+use berth_model::core::messagepack::{self, Malformed};
 use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
 use berth_proto::peer::v1::RaftMessage;

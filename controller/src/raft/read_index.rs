@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use berth_model::id::Revision;
+use berth_model::core::id::Revision;
 use berth_proto::peer::v1::{ReadIndexRequest, ReadIndexResponse};
 use openraft::error::RaftError;
 use openraft::{Raft, ServerState};
@@ -48,7 +48,7 @@ pub(super) struct Index {
     pub(super) term: Option<u64>,
 }
 
-type Waiter = oneshot::Sender<Result<Index, RoundError>>;
+pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 
 /// What a round is made with.
 #[derive(Clone)]

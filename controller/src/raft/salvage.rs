@@ -10,8 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use berth_model::core::time::Timestamp;
 use berth_model::state::State;
-use berth_model::time::Timestamp;
 use berth_process::backup;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;

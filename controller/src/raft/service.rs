@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use berth_model::messagepack::Malformed;
+use berth_model::core::messagepack::Malformed;
 use berth_process::token;
 use berth_proto::admin::v1::{
     ListControllersRequest, ListControllersResponse, ListReconcilersRequest, ListReconcilersResponse,

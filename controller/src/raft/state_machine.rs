@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::Envelope;
-use berth_model::messagepack::Malformed;
+use berth_model::core::messagepack::Malformed;
 use berth_model::state::State;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use berth_model::command::Reply;
-use berth_model::id::Revision;
+use berth_model::core::id::Revision;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;

@@ -3,7 +3,7 @@
 //! Only the log writer writes here, so that a vote and an entry reach the disk in the order in which openraft made
 //! them; see the [first page](super).
 
-use berth_model::messagepack;
+use berth_model::core::messagepack;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

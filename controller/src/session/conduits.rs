@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::id::InstanceId;
+use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as pb;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;

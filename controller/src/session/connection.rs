@@ -1,20 +1,18 @@
 //! One session, from its hello to its end.
 
+use super::manifest::{Sent, confirm_stops};
+use super::network::Told;
+use super::reports::{Batch, Gathering};
+use super::restore::{DeferredStops, stale_reports};
 use super::*;
+use crate::proposer::ProposeError;
+use crate::raft::directory::Directory;
 
-use berth_model::instance_health::Checks;
+use berth_model::ecs::instance_health::Checks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use super::manifest::{Sent, confirm_stops};
-use super::names;
-use super::network::Told;
-use super::reports::{Batch, Gathering};
-use super::restore::{DeferredStops, stale_reports};
-use crate::proposer::ProposeError;
-use crate::raft::directory::Directory;
 
 /// A message that cannot be handed over for this long ends the session: the agent does not read.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +51,7 @@ pub(super) struct Connection {
 }
 
 /// Why a session ends.
-type End = &'static str;
+pub(super) type End = &'static str;
 
 // === impl Connection ===
 

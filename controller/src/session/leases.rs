@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::id::InstanceId;
+use berth_model::core::id::InstanceId;
 use berth_model::state::State;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::discovery::{connect, found};
-use berth_model::fargate;
-use berth_model::id::{Generation, InstanceId, TaskId};
-use berth_model::network::Membership;
+use berth_model::core::id::{Generation, InstanceId, TaskId};
+use berth_model::ec2::network::Membership;
+use berth_model::ecs::task::{DesiredStatus, Task};
+use berth_model::ecs::view::fargate;
+use berth_model::servicediscovery::view::{connect, instances};
 use berth_model::state::State;
-use berth_model::task::{DesiredStatus, Task};
 use berth_proto::agent::v1 as pb;
 
 /// What one session has sent so far, so that the next message can be a difference.
@@ -128,7 +128,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
             .map(|network| groups(state, task, network))
             .unwrap_or_default(),
         keeps_off_host: fargate::is_one(task),
-        awaited_ports: found::awaited_ports(state, task),
+        awaited_ports: instances::awaited_ports(state, task),
         search_domain: state.search_domain(task).unwrap_or_default().to_owned(),
     }
 }

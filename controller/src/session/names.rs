@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::discovery::names::Names;
-use berth_model::id::Region;
+use berth_model::core::id::Region;
+use berth_model::servicediscovery::view::dns::Names;
 use berth_proto::agent::v1 as pb;
 use tokio::time::sleep;
 

@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use berth_model::id::{DeploymentId, Region, ServiceKey};
-use berth_model::plan::prefetch::prefetch;
-use berth_model::service::Rollout;
+use berth_model::core::id::{DeploymentId, Region, ServiceKey};
+use berth_model::ecs::plan::prefetch::prefetch;
+use berth_model::ecs::service::Rollout;
 use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 use tokio::time::Instant;
@@ -17,7 +17,7 @@ use super::registry::Registry;
 use crate::limits::{PREFETCH_PAUSE, PREFETCHES_REMEMBERED};
 
 /// A service, in its region.
-type Key = (Option<Region>, ServiceKey);
+pub(super) type Key = (Option<Region>, ServiceKey);
 
 /// The deployments that agents are told of.
 #[derive(Debug, Default)]

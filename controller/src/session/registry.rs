@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_model::id::InstanceId;
+use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as pb;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::command::{Command, TaskReport};
-use berth_model::id::{InstanceId, TaskId};
+use berth_model::command::Command;
+use berth_model::core::id::{InstanceId, TaskId};
+use berth_model::ecs::command::TaskReport;
+use berth_model::ecs::validate::report::observed;
 use berth_model::state::State;
-use berth_model::validate::report::observed;
 use berth_proto::agent::v1 as pb;
 
 use crate::limits::REPORTS_PER_COMMAND;

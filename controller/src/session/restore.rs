@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::handover;
-use berth_model::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
+use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, ServiceName};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::task::Task;
+use berth_model::ecs::validate::report::observed;
+use berth_model::elbv2::view::handover;
 use berth_model::state::State;
-use berth_model::task::Task;
-use berth_model::time::Timestamp;
-use berth_model::validate::report::observed;
 use berth_proto::agent::v1 as pb;
 
 /// How long a task keeps running after its handover, so that proxies drop it and its requests finish.

@@ -1,12 +1,12 @@
 //! What an agent is greeted with by a controller that is behind, and what it is told of the network.
 
-use berth_model::cluster::{Cluster, ClusterStatus};
 use berth_model::command::Envelope;
-use berth_model::id::ClusterName;
-use berth_model::network::TASK_ENI;
+use berth_model::core::id::ClusterName;
+use berth_model::core::time::Timestamp;
+use berth_model::core::wire::Wire;
+use berth_model::ec2::network::TASK_ENI;
+use berth_model::ecs::cluster::{Cluster, ClusterStatus};
 use berth_model::state::State;
-use berth_model::time::Timestamp;
-use berth_model::wire::Wire;
 use berth_proto::ecs::v1 as ecs;
 
 use super::network::Told;

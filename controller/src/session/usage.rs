@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::id::InstanceId;
+use berth_model::core::id::InstanceId;
 use berth_process::entropy::Entropy;
 use berth_proto::agent::v1 as pb;
 use parking_lot::Mutex;

@@ -1,11 +1,11 @@
 //! Access logs: what proxies write down of requests, on its way into the archive of logs.
 
-use berth_model::arn::Scope;
-use berth_model::elb::LoadBalancer;
-use berth_model::elb::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS};
-use berth_model::id::Region;
-use berth_model::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
-use berth_model::log::Position;
+use berth_model::core::arn::Scope;
+use berth_model::core::id::Region;
+use berth_model::elbv2::LoadBalancer;
+use berth_model::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS};
+use berth_model::logs::Position;
+use berth_model::logs::limits::{LOG_BYTES_PER_PUT, LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use berth_model::state::State;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as pb;

@@ -3,7 +3,7 @@
 //! Who that is, is asked of all controllers at once, and the first that says so is the one. Asking is all that may be done
 //! twice: the conduit itself is opened once, on a connection of its own.
 
-use berth_model::id::InstanceId;
+use berth_model::core::id::InstanceId;
 use berth_proto::agent::v1 as agent;
 use berth_proto::peer::v1 as peer;
 use berth_proto::peer::v1::open_conduit_request::Message;
@@ -16,7 +16,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, async_trait};
 
 use super::{PEER_TIMEOUT, unavailable};
-use crate::api::{self, Unavailable};
+use crate::api;
+use crate::error::Unavailable;
 use crate::line::{self, Line};
 use crate::raft::{Consensus, PeerClient};
 use crate::session::Sessions;

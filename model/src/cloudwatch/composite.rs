@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::evaluate::AlarmState;
 use super::rule::Rule;
 use super::{Alarm, Subject, Tables, order};
-use crate::arn::Scope;
+use crate::core::arn::Scope;
 
 // === impl Tables ===
 

@@ -159,7 +159,7 @@ mod tests {
     /// The rows of the guide, and what follows from their rule. Newest right: `0` is good, `X` past the threshold, `-` missing.
     #[test]
     fn an_alarm_is_as_the_guide_says() {
-        use AlarmState::{Alarm, InsufficientData, Ok};
+        use super::AlarmState::{Alarm, InsufficientData, Ok};
         // Its state before, which nothing else is here.
         const KEEP: AlarmState = InsufficientData;
         // of, breaching, points, and how it is with missing, ignore, breaching, notBreaching

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::budget::{Budget, Exceeded};
-use crate::time::Timestamp;
+use crate::core::time::Timestamp;
 
 mod functions;
 mod parse;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use super::spread::Spread;
-use crate::time::Timestamp;
+use super::histogram::Spread;
+use crate::core::time::Timestamp;
 
 /// What is kept is kept for each minute.
 pub const RESOLUTION: Duration = Duration::from_secs(60);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Tables;
-use crate::arn::Scope;
-use crate::schedule::Schedule;
-use crate::time::Timestamp;
+use crate::core::arn::Scope;
+use crate::core::schedule::Schedule;
+use crate::core::time::Timestamp;
 
 /// When alarms are muted, and which.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -176,7 +176,7 @@ mod tests {
             updated_at: Timestamp::default(),
             tags: BTreeMap::new(),
         };
-        use MuteStatus::{Active, Expired, Scheduled};
+        use super::MuteStatus::{Active, Expired, Scheduled};
         let nightly = rule("cron(0 2 * * *)", "Europe/Berlin", "PT2H");
         let weekly = rule("cron(0 2 * * SUN)", "", "PT1H");
         let once = rule("at(2027-01-05T08:00)", "", "PT1H");

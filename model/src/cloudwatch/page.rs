@@ -12,7 +12,7 @@ use super::budget::Budget;
 use super::math::Series;
 use super::metric::{RESOLUTION, Source};
 use super::query::{self, Answers, Query, Range};
-use crate::time::Timestamp;
+use crate::core::time::Timestamp;
 
 /// By how much a window shrinks when it exceeds the budget. Thirty days become one minute in four steps.
 const SHRINK: u32 = 16;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use berth_proto::cloudwatch::v1 as pb;
 
 use super::budget::Budget;
+use super::histogram::Spread;
 use super::math::{Expression, Mistake, Named, Scope, Series, Value};
 use super::metric::{KEPT, Metric, Point, RESOLUTION, Source, Statistic, floor, fold};
 use super::search::{MOST, Search};
-use super::spread::Spread;
-use crate::limits::{METRIC_QUERIES, POINTS_PER_EVALUATION};
-use crate::time::Timestamp;
-use crate::wire::Wire;
+use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_EVALUATION};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
 
 /// Where queries and alarms say nothing. Source: CloudWatch API, `MetricDataQuery.Period`.
 const PERIOD: Duration = Duration::from_secs(300);

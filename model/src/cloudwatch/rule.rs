@@ -2,7 +2,7 @@
 
 use super::evaluate::AlarmState;
 use super::name_in;
-use crate::arn::Scope;
+use crate::core::arn::Scope;
 
 /// How deep parentheses may go.
 const DEPTH: usize = 32;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::evaluate::AlarmState;
 use super::{Alarm, Tables, name_in};
-use crate::arn::Scope;
-use crate::time::Timestamp;
+use crate::core::arn::Scope;
+use crate::core::time::Timestamp;
 
 /// Which alarm keeps actions back, and for how long they wait for it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::ApiError;
-use crate::fit::Reason;
-use crate::id::{Generation, InstanceId, TaskId};
-use crate::resource::Shortage;
+use crate::core::error::ApiError;
+use crate::core::id::{Generation, InstanceId, TaskId};
+use crate::ecs::placement::refusal::Reason;
+use crate::ecs::resource::Shortage;
 
 /// What became of a command.
 pub type Reply = Result<Outcome, Rejection>;

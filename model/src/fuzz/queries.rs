@@ -8,7 +8,7 @@ use berth_proto::cloudwatch::v1 as pb;
 use crate::cloudwatch::metric::{Metric, Point, Source, Stats};
 use crate::cloudwatch::page::{Cursor, Pages, Scan};
 use crate::cloudwatch::query::{self, Query, Range};
-use crate::time::Timestamp;
+use crate::core::time::Timestamp;
 
 /// Three metrics with a value in most minutes of the first day.
 struct Samples;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::pattern::is_like;
+use crate::core::pattern::is_like;
 
 /// What a statement has to be about.
 const ACTION: &str = "sts:AssumeRoleWithWebIdentity";

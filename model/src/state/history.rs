@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ClusterName, InstanceId, Revision, ServiceKey, ServiceName, TaskId};
-use crate::time::Timestamp;
+use crate::core::id::{ClusterName, InstanceId, Revision, ServiceKey, ServiceName, TaskId};
+use crate::core::time::Timestamp;
 
 /// Something that is over and still describable.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::id::{ClusterName, InstanceId, ServiceKey, TaskId};
-use crate::service::Service;
-use crate::task::Task;
+use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use crate::ecs::service::Service;
+use crate::ecs::task::Task;
 
 /// Keys by what refers to them.
 #[derive(Clone, Debug, Default, PartialEq)]

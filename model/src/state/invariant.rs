@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Ended, State};
-use crate::cluster::ClusterStatus;
-use crate::container_instance::InstanceStatus;
-use crate::id::InstanceId;
-use crate::resource::Requirements;
-use crate::service::task_set::Controller;
-use crate::service::{DeploymentStatus, Service, ServiceStatus};
-use crate::task::{DesiredStatus, Task, TaskStatus};
+use crate::core::id::InstanceId;
+use crate::ecs::cluster::ClusterStatus;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::resource::Requirements;
+use crate::ecs::service::task_set::Controller;
+use crate::ecs::service::{DeploymentStatus, Service, ServiceStatus};
+use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 
 /// Something that does not hold, for people.
 pub type Violation = String;
@@ -169,7 +169,7 @@ fn check_services(state: &State, violations: &mut Vec<Violation>) {
                 service.key, service.status
             ));
         }
-        if service.events.len() > crate::limits::EVENTS_PER_SERVICE {
+        if service.events.len() > crate::core::limits::EVENTS_PER_SERVICE {
             violations.push(format!("{} keeps {} events", service.key, service.events.len()));
         }
         check_records(service, violations);
@@ -182,7 +182,7 @@ fn check_records(service: &Service, violations: &mut Vec<Violation>) {
     if under_way > usize::from(records.current().is_some()) {
         violations.push(format!("{} has {under_way} service deployments under way", service.key));
     }
-    if records.deployments.len() > crate::limits::SERVICE_DEPLOYMENTS {
+    if records.deployments.len() > crate::core::limits::SERVICE_DEPLOYMENTS {
         violations.push(format!("{} keeps {} service deployments", service.key, records.deployments.len()));
     }
     for record in &records.deployments {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use super::State;
-use crate::cluster::Cluster;
-use crate::container_instance::ContainerInstance;
-use crate::id::{ClusterName, Family, InstanceId, ServiceKey, ServiceName, TaskDefinitionKey, TaskId};
-use crate::service::Service;
-use crate::task::Task;
-use crate::task_definition::TaskDefinition;
+use crate::core::id::{ClusterName, Family, InstanceId, ServiceKey, ServiceName, TaskDefinitionKey, TaskId};
+use crate::ecs::cluster::Cluster;
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::service::Service;
+use crate::ecs::task::Task;
+use crate::ecs::task_definition::TaskDefinition;
 
 /// Tasks that an index has in order.
 #[derive(Clone, Copy, Debug)]

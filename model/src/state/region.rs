@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use super::{State, View};
-use crate::arn::{Scope, region_of};
 use crate::command::Command;
-use crate::id::{InstanceId, Region, TaskId};
+use crate::core::arn::{Scope, region_of};
+use crate::core::id::{InstanceId, Region, TaskId};
 
 // === impl State ===
 
@@ -50,7 +50,7 @@ impl State {
     }
 
     /// A task, in whichever region it is.
-    pub fn task_anywhere(&self, id: TaskId) -> Option<&Arc<crate::task::Task>> {
+    pub fn task_anywhere(&self, id: TaskId) -> Option<&Arc<crate::ecs::task::Task>> {
         self.every_region().find_map(|state| state.task(id))
     }
 

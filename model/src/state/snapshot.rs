@@ -2,7 +2,7 @@
 //! what it knows from what it does not.
 
 use super::State;
-use crate::messagepack::{self, Malformed};
+use crate::core::messagepack::{self, Malformed};
 
 /// Version of the layout. Raised only when an older reader would misread, not when a member is added.
 const LAYOUT_VERSION: u8 = 2;

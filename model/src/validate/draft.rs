@@ -2,12 +2,12 @@
 
 use super::{Accepted, Admission, Decided};
 use crate::command::{Command, Rejection};
-use crate::error::{ApiError, Exception};
+use crate::core::error::{ApiError, Exception};
+use crate::core::time::Timestamp;
 use crate::state::State;
-use crate::time::Timestamp;
 
 /// What was decided so far, and the state that would come of it.
-pub(super) struct Draft {
+pub(crate) struct Draft {
     view: State,
     commands: Vec<Command>,
     now: Timestamp,
@@ -17,17 +17,17 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Nothing yet.
-    pub(super) fn new(view: &State, admission: &Admission) -> Self {
+    pub(crate) fn new(view: &State, admission: &Admission) -> Self {
         Self { view: view.clone(), commands: Vec::new(), now: admission.now }
     }
 
     /// The state with everything in it that was decided.
-    pub(super) fn view(&self) -> &State {
+    pub(crate) fn view(&self) -> &State {
         &self.view
     }
 
     /// Decides on a request, as if it came after the others.
-    pub(super) fn decide<Q, T>(
+    pub(crate) fn decide<Q, T>(
         &mut self,
         request: &Q,
         admission: &mut Admission,
@@ -39,7 +39,7 @@ impl Draft {
     }
 
     /// The same, for a request that always changes something.
-    pub(super) fn accept<Q, T>(
+    pub(crate) fn accept<Q, T>(
         &mut self,
         request: &Q,
         admission: &mut Admission,
@@ -51,7 +51,7 @@ impl Draft {
     }
 
     /// Adds a command.
-    pub(super) fn add(&mut self, command: Command) -> Result<(), ApiError> {
+    pub(crate) fn add(&mut self, command: Command) -> Result<(), ApiError> {
         if let Command::Together(commands) = command {
             return commands.into_iter().try_for_each(|command| self.add(command));
         }
@@ -66,7 +66,7 @@ impl Draft {
     }
 
     /// All of it in one command, which ends with this one.
-    pub(super) fn finish_with(mut self, last: Command) -> Command {
+    pub(crate) fn finish_with(mut self, last: Command) -> Command {
         if self.commands.is_empty() {
             return last;
         }
@@ -79,7 +79,7 @@ impl Draft {
     }
 
     /// All of it in one command; nothing where there is nothing to change.
-    pub(super) fn finish(mut self) -> Option<Command> {
+    pub(crate) fn finish(mut self) -> Option<Command> {
         match self.commands.len() {
             0 | 1 => self.commands.pop(),
             _ => Some(Command::Together(self.commands)),

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::command::TaskReport;
-use berth_model::container_instance::ContainerInstance;
-use berth_model::id::{InstanceId, TaskDefinitionKey, TaskId};
-use berth_model::state::State;
-use berth_model::task::{
+use berth_model::core::id::{InstanceId, TaskDefinitionKey, TaskId};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::command::TaskReport;
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::ecs::task::{
     ContainerObservation, ContainerStatus, DesiredStatus, Health, Observed, PortBinding, Stop, StopCode,
     TaskStatus,
 };
-use berth_model::time::Timestamp;
+use berth_model::state::State;
 
 use crate::fixture::Dice;
 

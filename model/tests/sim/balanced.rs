@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 
 use berth_model::acm::{self, Certificate};
 use berth_model::command::Command;
-use berth_model::elb::address::Holder;
-use berth_model::elb::{self, Listener, LoadBalancer, Rule, Settings, Target, TargetGroup};
+use berth_model::core::wire::Wire;
+use berth_model::elbv2::address::Holder;
+use berth_model::elbv2::{self, Listener, LoadBalancer, Rule, Settings, Target, TargetGroup};
 use berth_model::state::State;
-use berth_model::wire::Wire;
 use berth_proto::{acm::v1 as acm_wire, elb::v2 as pb};
 
 use crate::fixture::START;
@@ -134,13 +134,13 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::Acm(acm::Command::Put(Box::new(certificate))),
         Command::Acm(acm::Command::Put(Box::new(spare_certificate))),
         Command::Acm(acm::Command::Delete("gone".into())),
-        Command::Elb(elb::Command::CreateGroup(Box::new(group.clone()))),
-        Command::Elb(elb::Command::CreateGroup(Box::new(spare("gone")))),
-        Command::Elb(elb::Command::DeleteGroup("gone".into())),
-        Command::Elb(elb::Command::PutGroup(Box::new(changed))),
-        Command::Elb(elb::Command::PutBalancer(Box::new(balancer))),
-        Command::Elb(elb::Command::PutBalancer(Box::new(gone))),
-        Command::Elb(elb::Command::DeleteBalancer("gone".into())),
-        Command::Elb(elb::Command::HoldAddresses(vec![(ADDRESS, holder)])),
+        Command::Elb(elbv2::Command::CreateGroup(Box::new(group.clone()))),
+        Command::Elb(elbv2::Command::CreateGroup(Box::new(spare("gone")))),
+        Command::Elb(elbv2::Command::DeleteGroup("gone".into())),
+        Command::Elb(elbv2::Command::PutGroup(Box::new(changed))),
+        Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))),
+        Command::Elb(elbv2::Command::PutBalancer(Box::new(gone))),
+        Command::Elb(elbv2::Command::DeleteBalancer("gone".into())),
+        Command::Elb(elbv2::Command::HoldAddresses(vec![(ADDRESS, holder)])),
     ]
 }

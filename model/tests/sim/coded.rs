@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use berth_model::codedeploy::{Application, Command as Change, Deployment, Group};
 use berth_model::command::Command;
-use berth_model::id::ServiceDeploymentId;
-use berth_model::wire::Wire;
+use berth_model::core::id::ServiceDeploymentId;
+use berth_model::core::wire::Wire;
 use berth_proto::codedeploy::v1 as pb;
 
 use crate::fixture::{START, service_key};

@@ -3,24 +3,25 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_model::command::{
-    Command, NewDeployment, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks,
-    StopServiceDeployment, StopTasks,
+use berth_model::command::Command;
+use berth_model::core::id::{InstanceId, ServiceKey, TaskId};
+use berth_model::core::time::Timestamp;
+use berth_model::core::wire::Wire;
+use berth_model::ecs::command::{
+    NewDeployment, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks, StopServiceDeployment,
+    StopTasks,
 };
-use berth_model::container_instance::InstanceStatus;
-use berth_model::id::{InstanceId, ServiceKey, TaskId};
-use berth_model::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
-use berth_model::plan::placement::{Counted, Placer, Request};
-use berth_model::service::rollout::{NewRecord, Stage, StopKind};
-use berth_model::service::settings::{
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::placement::{Constraint, PackField, PlacementRules, SpreadField, Strategy};
+use berth_model::ecs::plan::placement::{Counted, Placer, Request};
+use berth_model::ecs::service::rollout::{NewRecord, Stage, StopKind};
+use berth_model::ecs::service::settings::{
     CircuitBreaker, DeploymentSettings, EarlySuccess, Hook, HookAction, HookTarget, Threshold,
 };
-use berth_model::service::shifting::{Shifting, Steps};
-use berth_model::service::{DeploymentBounds, Service};
-use berth_model::task::{StopCode, Task};
-use berth_model::task_definition::TaskDefinition;
-use berth_model::time::Timestamp;
-use berth_model::wire::Wire;
+use berth_model::ecs::service::shifting::{Shifting, Steps};
+use berth_model::ecs::service::{DeploymentBounds, Service};
+use berth_model::ecs::task::{StopCode, Task};
+use berth_model::ecs::task_definition::TaskDefinition;
 use berth_proto::ecs::v1 as pb;
 
 use crate::agent::{Agent, Fate};

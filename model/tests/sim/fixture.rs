@@ -5,22 +5,23 @@
 
 use std::sync::Arc;
 
-use berth_model::attribute::{AVAILABILITY_ZONE, Attributes};
-use berth_model::cluster::{Cluster, ClusterStatus};
-use berth_model::command::{Command, Envelope, Outcome, Reply, StartTasks, TaskReport};
-use berth_model::container_instance::{ContainerInstance, InstanceStatus};
-use berth_model::id::{
+use berth_model::command::{Command, Envelope, Outcome, Reply};
+use berth_model::core::id::{
     ClusterName, DeploymentId, Family, Ids, InstanceId, Revision, ServiceKey, ServiceName, TaskDefinitionKey,
     TaskId,
 };
-use berth_model::placement::PlacementRules;
-use berth_model::resource::{Capacity, Requirements};
-use berth_model::service::{Deployment, DeploymentBounds, Service, ServiceStatus};
+use berth_model::core::time::Timestamp;
+use berth_model::core::wire::Wire;
+use berth_model::ecs::attribute::{AVAILABILITY_ZONE, Attributes};
+use berth_model::ecs::cluster::{Cluster, ClusterStatus};
+use berth_model::ecs::command::{StartTasks, TaskReport};
+use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use berth_model::ecs::placement::PlacementRules;
+use berth_model::ecs::resource::{Capacity, Requirements};
+use berth_model::ecs::service::{Deployment, DeploymentBounds, Service, ServiceStatus};
+use berth_model::ecs::task::{DesiredStatus, Health, Observed, Owner, Scheduling, Task, TaskStatus};
+use berth_model::ecs::task_definition::{ContainerFacts, Facts, TaskDefinition, TaskDefinitionStatus};
 use berth_model::state::State;
-use berth_model::task::{DesiredStatus, Health, Observed, Owner, Scheduling, Task, TaskStatus};
-use berth_model::task_definition::{ContainerFacts, Facts, TaskDefinition, TaskDefinitionStatus};
-use berth_model::time::Timestamp;
-use berth_model::wire::Wire;
 
 /// The cluster that everything is in.
 pub(crate) const CLUSTER: &str = "default";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use berth_model::command::Command;
-use berth_model::discovery::{self, Change, Instance, Kind, Name, Namespace, Operation, Records};
+use berth_model::servicediscovery::{self, Change, Instance, Kind, Name, Namespace, Operation, Records};
 
 use crate::fixture::{START, service_key};
 
@@ -54,7 +54,7 @@ pub(crate) fn commands() -> Vec<Command> {
             at: START,
             targets: pairs("NAMESPACE", "ns-shop"),
         };
-        Command::Discovery(Box::new(discovery::Command { change, operation: Some(operation) }))
+        Command::Discovery(Box::new(servicediscovery::Command { change, operation: Some(operation) }))
     };
     let instance = Instance {
         attributes: pairs("AWS_INSTANCE_IPV4", "10.0.0.1"),

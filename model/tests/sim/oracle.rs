@@ -1,13 +1,13 @@
 //! What must hold of every plan and every state, and what must be so in the end.
 
 use berth_model::command::Command;
-use berth_model::id::ServiceKey;
-use berth_model::plan::{self, Plan, Policy};
-use berth_model::service::{Rollout, Service, ServiceStatus};
-use berth_model::state::State;
-use berth_model::state::invariant;
-use berth_model::task::{DesiredStatus, Health, Task, TaskStatus};
-use berth_model::time::Timestamp;
+use berth_model::core::id::ServiceKey;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::ecs::service::{Rollout, Service, ServiceStatus};
+use berth_model::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
+use berth_model::plan::{Plan, Policy};
+use berth_model::state::{State, invariant};
 
 use crate::fixture;
 use crate::world::World;
@@ -118,7 +118,7 @@ fn starts(plan: &Plan) -> usize {
     started(plan).filter(|task| task.service().is_some()).count()
 }
 
-fn stops(command: &Command) -> Option<Vec<berth_model::id::TaskId>> {
+fn stops(command: &Command) -> Option<Vec<berth_model::core::id::TaskId>> {
     match command {
         Command::StopTasks(stop) => Some(stop.tasks.clone()),
         _ => None,
@@ -157,14 +157,14 @@ pub(crate) fn check_recovered(world: &mut World) {
             ServiceStatus::Draining => panic!("{key} is still DRAINING: {messages:?}"),
             ServiceStatus::Active => check_service(world, &service, &messages),
         }
-        let plan = plan::service::plan(&world.state, key, world.now, &world.policy, world.dice.ids());
+        let plan = ecs::plan::service::plan(&world.state, key, world.now, &world.policy, world.dice.ids());
         assert_eq!(plan, Plan::default(), "{key} wants something");
     }
     let cluster = fixture::CLUSTER.into();
     let waiting: Vec<&Task> = world.state.queued_in(&cluster).map(|task| &**task).collect();
     assert!(waiting.is_empty(), "nothing is in the way of what still waits: {waiting:?}");
     let (now, ids) = (world.now, world.dice.ids());
-    let moves = plan::rebalance::plan(&world.state, &cluster, now, &world.policy, ids);
+    let moves = ecs::plan::rebalance::plan(&world.state, &cluster, now, &world.policy, ids);
     assert!(moves.is_quiet(), "something is still to move: {moves:?}");
     for agent in world.agents.values() {
         for (id, local) in &agent.tasks {

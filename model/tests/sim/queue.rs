@@ -1,9 +1,10 @@
 //! Tasks that wait for a place: who asks for them, and the planner that is woken as the real one is.
 
-use berth_model::command::{Command, QueueTasks};
-use berth_model::plan;
-use berth_model::task::{Queueing, Task};
-use berth_model::time::Timestamp;
+use berth_model::command::Command;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::ecs::command::QueueTasks;
+use berth_model::ecs::task::{Queueing, Task};
 
 use crate::agent::Fate;
 use crate::fixture::{self, CLUSTER};
@@ -46,7 +47,7 @@ impl World {
             }
             self.queue_at = None;
             let cluster = CLUSTER.into();
-            let plan = plan::queue::plan(&self.state, &cluster, self.now, self.dice.ids());
+            let plan = ecs::plan::queue::plan(&self.state, &cluster, self.now, self.dice.ids());
             oracle::check_queue(&self.state, &plan);
             if let Some(at) = plan.next_wake {
                 self.wake_queue(at);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_model::autoscaling::step::{Adjustment, Aggregation, Step, Steps};
-use berth_model::autoscaling::{
+use berth_model::application_autoscaling::step::{Adjustment, Aggregation, Step, Steps};
+use berth_model::application_autoscaling::{
     self, Activity, Bounds, Cause, Firing, Metric, Obstacle, Policy, Rule, Scaling, ScheduledAction,
     Suspended, Target, Tracking,
 };
@@ -14,10 +14,10 @@ use berth_model::cloudwatch::mute::MuteRule;
 use berth_model::cloudwatch::suppress::Suppressor;
 use berth_model::cloudwatch::{self, Alarm, Deed, Figures, Standing, Subject, Transition, Watch};
 use berth_model::command::Command;
-use berth_model::id::ServiceKey;
-use berth_model::service::Service;
-use berth_model::service::settings::{Alarms, DeploymentSettings};
-use berth_model::wire::Wire;
+use berth_model::core::id::ServiceKey;
+use berth_model::core::wire::Wire;
+use berth_model::ecs::service::Service;
+use berth_model::ecs::service::settings::{Alarms, DeploymentSettings};
 use berth_proto::cloudwatch::v1 as pb;
 
 use crate::fixture::{START, definition, service, service_key};
@@ -172,12 +172,17 @@ pub(crate) fn commands() -> Vec<Command> {
     vec![
         Command::RegisterTaskDefinition(Box::new(definition)),
         Command::CreateService(Box::new(made)),
-        change(autoscaling::Command::PutTarget(Box::new(target(key(), 1)))),
-        change(autoscaling::Command::PutTarget(Box::new(target(service_key("gone"), 1)))),
-        change(autoscaling::Command::DeleteTarget(service_key("gone"))),
-        change(autoscaling::Command::Scale(scaling(1, 2, by_policy.clone(), None))),
-        change(autoscaling::Command::Scale(scaling(2, 2, by_policy, Some(Obstacle::AlreadyAtMaxCapacity)))),
-        change(autoscaling::Command::Fire(firing)),
+        change(application_autoscaling::Command::PutTarget(Box::new(target(key(), 1)))),
+        change(application_autoscaling::Command::PutTarget(Box::new(target(service_key("gone"), 1)))),
+        change(application_autoscaling::Command::DeleteTarget(service_key("gone"))),
+        change(application_autoscaling::Command::Scale(scaling(1, 2, by_policy.clone(), None))),
+        change(application_autoscaling::Command::Scale(scaling(
+            2,
+            2,
+            by_policy,
+            Some(Obstacle::AlreadyAtMaxCapacity),
+        ))),
+        change(application_autoscaling::Command::Fire(firing)),
         alarm(
             "busy",
             watch(Figures::Metric { metric, statistic: Statistic::Average, unit: "Percent".into() }),

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use berth_model::change::Change;
 use berth_model::command::{Command, Envelope, Reply};
-use berth_model::id::{InstanceId, ServiceKey, TaskDefinitionKey};
-use berth_model::plan::{self, Plan, Policy};
-use berth_model::service::ServiceStatus;
+use berth_model::core::id::{InstanceId, ServiceKey, TaskDefinitionKey};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::ecs::service::ServiceStatus;
+use berth_model::plan::{Plan, Policy};
 use berth_model::state::State;
-use berth_model::time::Timestamp;
 
 use crate::agent::{Agent, Fate};
 use crate::fixture::{CLUSTER, Dice, Machine, START};
@@ -153,12 +154,12 @@ impl World {
         self.plan_services();
         self.plan_queue();
         if self.reap_at <= self.now {
-            let plan = plan::reaper::plan(&self.state, self.now, &self.policy);
+            let plan = ecs::plan::reaper::plan(&self.state, self.now, &self.policy);
             plan.commands.into_iter().for_each(|command| self.must(command));
             self.reap_at = self.now.plus(Duration::from_secs(5));
         }
         self.rebalance();
-        for command in plan::drain::plan(&self.state, self.now).commands {
+        for command in ecs::plan::drain::plan(&self.state, self.now).commands {
             // As with services, one may come too late.
             let _ = self.propose(command);
         }
@@ -171,7 +172,7 @@ impl World {
         }
         self.rebalance_at = self.now.plus(Duration::from_secs(3));
         let cluster = CLUSTER.into();
-        let plan = plan::rebalance::plan(&self.state, &cluster, self.now, &self.policy, self.dice.ids());
+        let plan = ecs::plan::rebalance::plan(&self.state, &cluster, self.now, &self.policy, self.dice.ids());
         oracle::check_moves(&self.state, &plan);
         for command in plan.commands {
             let _ = self.propose(command);
@@ -230,7 +231,7 @@ impl World {
             self.silent_since.entry(*id).or_insert(self.now);
         }
         let silences = self.silent_since.iter().map(|(id, since)| (*id, self.now.since(*since))).collect();
-        let plan = plan::instance::plan(&self.state, &silences, self.now, &self.policy);
+        let plan = ecs::plan::instance::plan(&self.state, &silences, self.now, &self.policy);
         assert!(silent.len() < connected.len() || plan.is_quiet(), "all are silent: {plan:?}");
         plan.commands.into_iter().for_each(|command| self.must(command));
     }
@@ -243,7 +244,7 @@ impl World {
             let mut plans = Vec::new();
             for key in due {
                 self.wakes.remove(&key);
-                let plan = plan::service::plan(&self.state, &key, now, &self.policy, self.dice.ids());
+                let plan = ecs::plan::service::plan(&self.state, &key, now, &self.policy, self.dice.ids());
                 oracle::check_plan(&self.state, &key, now, &self.policy, &plan);
                 self.note_busy(&key, &plan);
                 if let Some(at) = plan.next_wake.filter(|_| !self.forgets_wakes) {

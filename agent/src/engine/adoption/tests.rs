@@ -1,6 +1,6 @@
 //! What a restarted agent makes of the containers it finds.
 
-use berth_model::task::step::Health;
+use berth_model::ecs::task::step::Health;
 
 use super::*;
 use crate::definition::Interner;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::task::step::Action;
+use berth_model::ecs::task::step::Action;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 use tokio::sync::OwnedSemaphorePermit;

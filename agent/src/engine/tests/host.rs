@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::resource::Capacity;
+use berth_model::ecs::resource::Capacity;
 use berth_process::shutdown::Shutdown;
 
 use super::super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
+use berth_model::logs::limits::{LOG_EVENT_OVERHEAD, LOG_EVENTS_PER_PUT};
 use berth_process::entropy::Entropy;
 use berth_process::net::{self, Listen as _};
 use berth_process::shutdown::{OnError, Shutdown};

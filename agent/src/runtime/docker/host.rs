@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use berth_model::fargate::SANDBOX;
+use berth_model::ecs::view::fargate::SANDBOX;
 use bollard::Docker as Client;
 use bollard::models::SystemInfo;
 

@@ -20,7 +20,7 @@
 
 use std::time::Duration;
 
-use berth_model::task::step::Health;
+use berth_model::ecs::task::step::Health;
 
 /// The behaviour of one image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use berth_model::port_range::PortRange;
-use berth_model::task::step::Health;
+use berth_model::core::port_range::PortRange;
+use berth_model::ecs::task::step::Health;
 use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
 use parking_lot::Mutex;

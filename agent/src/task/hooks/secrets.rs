@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_model::task_definition::is_secret_file;
+use berth_model::ecs::task_definition::is_secret_file;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 

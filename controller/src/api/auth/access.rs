@@ -1,9 +1,9 @@
 //! What each role may call. Paths are `/package.Service/Method`.
 
-use berth_model::arn;
-use berth_model::error::{ApiError, Exception};
-use berth_model::id::Region;
-use berth_model::key::Role;
+use berth_model::core::arn;
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::Region;
+use berth_model::iam::access_key::Role;
 
 use super::super::error::{Error, Unauthenticated};
 use super::Principal;

@@ -66,7 +66,7 @@ pub(crate) struct Sessions(Arc<Mutex<BTreeMap<String, Known>>>);
 
 /// What is known of one of them.
 #[derive(Debug)]
-struct Known {
+pub(crate) struct Known {
     end: CancellationToken,
     returns: mpsc::Sender<Line>,
 }
@@ -143,3 +143,8 @@ impl Drop for Held {
         self.sessions.0.lock().remove(&self.id);
     }
 }
+
+/// Where the caller reached this controller, as the beginning of a WebSocket's URL. Known of calls in AWS's protocols; for
+/// others what is told is relative to the address that those are served at.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Door(pub(crate) String);

@@ -15,7 +15,7 @@ use crate::limits::{VERIFIED_TOKEN_LIFE, VERIFIED_TOKENS};
 pub(super) struct Verified(Mutex<HashMap<Box<str>, Entry>>);
 
 #[derive(Debug)]
-struct Entry {
+pub(super) struct Entry {
     principal: Principal,
     sealed_secret: Vec<u8>,
     until_unix_ms: i64,
@@ -60,7 +60,7 @@ impl Verified {
 
 #[cfg(test)]
 mod tests {
-    use berth_model::key::Role;
+    use berth_model::iam::access_key::Role;
 
     use super::*;
 

@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use berth_model::messagepack;
+use berth_model::core::messagepack;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 

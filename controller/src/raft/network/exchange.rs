@@ -22,7 +22,7 @@ use super::pending::Call;
 pub(super) struct Exchange(Arc<Mutex<Calls>>);
 
 #[derive(Default)]
-struct Calls {
+pub(super) struct Calls {
     free: Vec<Open>,
     /// How many are used, or being opened.
     taken: usize,

@@ -9,7 +9,7 @@
 //! | | the description: openraft's meta data, MessagePack with named members |
 //! | | the state, to the end, in the model's own format |
 
-use berth_model::messagepack;
+use berth_model::core::messagepack;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use super::super::SnapshotMeta;

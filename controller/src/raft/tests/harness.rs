@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::{Command, Outcome};
-use berth_model::id::Revision;
-use berth_model::key::{AccessKey as StoredKey, Role};
-use berth_model::time::Timestamp;
+use berth_model::core::id::Revision;
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::{AccessKey as StoredKey, Role};
 use berth_process::clock::Clock;
 use berth_process::config::NonZeroDuration;
 use berth_process::entropy::Entropy;
@@ -230,7 +230,7 @@ pub(super) fn put(name: &str, bytes: usize) -> Command {
         sealed_secret: vec![7; bytes],
         role: Role::Admin,
         created_at: Timestamp::from_unix_ms(1),
-        status: berth_model::key::KeyStatus::Active,
+        status: berth_model::iam::access_key::KeyStatus::Active,
         last_used_at: None,
         description: String::new(),
     })

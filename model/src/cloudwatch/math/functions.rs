@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Expression, Mistake, Named, Scope, Series, Value, series_of};
-use crate::time::Timestamp;
+use crate::core::time::Timestamp;
 
 /// Computes a function of these arguments.
 pub(super) fn call(name: &str, arguments: &[Expression], scope: &Scope<'_>) -> Result<Value, Mistake> {

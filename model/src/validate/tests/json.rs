@@ -18,7 +18,7 @@ pub(super) fn descriptor(name: &str) -> MessageDescriptor {
 }
 
 /// The message that this JSON spells.
-pub(super) fn message<M: Message + Default>(json: &Json) -> M {
+pub(crate) fn message<M: Message + Default>(json: &Json) -> M {
     try_message(json).expect("JSON of this message")
 }
 

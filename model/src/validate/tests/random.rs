@@ -10,14 +10,14 @@ use prost_reflect::{
 };
 use serde_json::json;
 
+use super::fixtures;
 use super::json::{descriptor, message, typed};
-use super::world::World;
-use super::{fixtures, world};
-use crate::id::Ids;
-use crate::network::Addressing;
-use crate::task_definition::TaskDefinition;
-use crate::time::Timestamp;
-use crate::validate::{cluster, container_instance, report, service, task, task_definition};
+use super::world::{self, World};
+use crate::core::id::Ids;
+use crate::core::time::Timestamp;
+use crate::ec2::network::Addressing;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::validate::{cluster, container_instance, report, service, task, task_definition};
 
 /// Texts that mean something somewhere, and some that mean nothing anywhere.
 const TEXTS: [&str; 28] = [
@@ -162,7 +162,7 @@ fn as_request(definition: &TaskDefinition) -> pb::RegisterTaskDefinitionRequest 
         requires_compatibilities: described.requires_compatibilities,
         cpu: described.cpu,
         memory: described.memory,
-        tags: crate::validate::tag::render(&definition.tags),
+        tags: crate::core::tag::render(&definition.tags),
         pid_mode: described.pid_mode,
         ipc_mode: described.ipc_mode,
         proxy_configuration: described.proxy_configuration,

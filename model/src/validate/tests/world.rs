@@ -5,12 +5,13 @@ use serde_json::{Value as Json, json};
 
 use super::json::message;
 use crate::command::{Command, Envelope, Outcome, Reply};
-use crate::elb::address::Pool;
-use crate::error::ApiError;
-use crate::id::{Ids, InstanceId, TaskDefinitionKey};
+use crate::core::error::ApiError;
+use crate::core::id::{Ids, InstanceId, TaskDefinitionKey};
+use crate::core::time::Timestamp;
+use crate::ecs;
+use crate::elbv2::address::Pool;
 use crate::state::{State, invariant};
-use crate::time::Timestamp;
-use crate::validate::{self, Admission};
+use crate::validate::Admission;
 
 /// Attributes that an agent with Docker offers.
 const ATTRIBUTES: [&str; 9] = [
@@ -25,18 +26,18 @@ const ATTRIBUTES: [&str; 9] = [
     "ecs.capability.pid-ipc-namespace-sharing",
 ];
 
-pub(super) struct World {
-    pub(super) state: State,
+pub(crate) struct World {
+    pub(crate) state: State,
     /// Addresses that load balancers may get.
-    pub(super) pool: Pool,
+    pub(crate) pool: Pool,
     /// Whether there is an ACME server.
-    pub(super) has_issuer: bool,
+    pub(crate) has_issuer: bool,
     ids: Ids,
 }
 
 impl World {
     /// The cluster `default`, without instances.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut world = Self {
             state: State::default(),
             ids: Ids::from_seed(1),
@@ -47,7 +48,7 @@ impl World {
         world
     }
 
-    pub(super) fn admission(&mut self) -> Admission {
+    pub(crate) fn admission(&mut self) -> Admission {
         Admission {
             now: Timestamp::from_unix_ms(1_700_000_000_000),
             ids: Ids::from_seed(self.ids.number()),
@@ -60,11 +61,11 @@ impl World {
     }
 
     /// Applies a command that changes something.
-    pub(super) fn apply(&mut self, command: Command) -> Outcome {
+    pub(crate) fn apply(&mut self, command: Command) -> Outcome {
         self.try_apply(command).expect("applied")
     }
 
-    pub(super) fn try_apply(&mut self, command: Command) -> Reply {
+    pub(crate) fn try_apply(&mut self, command: Command) -> Reply {
         let issued_at = Timestamp::from_unix_ms(1_700_000_000_000);
         let revision = self.state.revision() + 1;
         let reply = self.state.apply(revision, &Envelope { command, issued_at, traceparent: None }).reply;
@@ -72,16 +73,16 @@ impl World {
         reply
     }
 
-    pub(super) fn cluster(&mut self, name: &str) {
+    pub(crate) fn cluster(&mut self, name: &str) {
         let mut admission = self.admission();
         let request = message(&json!({"clusterName": name}));
         let (_, command) =
-            validate::cluster::create(&request, &self.state, &mut admission).expect("a cluster");
+            ecs::validate::cluster::create(&request, &self.state, &mut admission).expect("a cluster");
         self.apply(command);
     }
 
     /// An instance of a cluster with 1024 CPU units and 1024 MiB.
-    pub(super) fn instance(&mut self, cluster: &str) -> InstanceId {
+    pub(crate) fn instance(&mut self, cluster: &str) -> InstanceId {
         let mut admission = self.admission();
         let attributes: Vec<Json> = ATTRIBUTES.iter().map(|name| json!({"name": name})).collect();
         let request = message(&json!({
@@ -94,13 +95,14 @@ impl World {
             ],
             "attributes": attributes,
         }));
-        let (id, command) = validate::container_instance::register(&request, &self.state, &mut admission)
-            .expect("an instance");
+        let (id, command) =
+            ecs::validate::container_instance::register(&request, &self.state, &mut admission)
+                .expect("an instance");
         self.apply(command);
         id
     }
 
-    pub(super) fn try_register(&mut self, request: &Json) -> Result<TaskDefinitionKey, ApiError> {
+    pub(crate) fn try_register(&mut self, request: &Json) -> Result<TaskDefinitionKey, ApiError> {
         self.try_register_message(&message(request))
     }
 
@@ -109,17 +111,17 @@ impl World {
         request: &pb::RegisterTaskDefinitionRequest,
     ) -> Result<TaskDefinitionKey, ApiError> {
         let admission = self.admission();
-        let (key, command) = validate::task_definition::register(request, &self.state, &admission)?;
+        let (key, command) = ecs::validate::task_definition::register(request, &self.state, &admission)?;
         self.apply(command);
         Ok(key)
     }
 
-    pub(super) fn register(&mut self, request: &Json) -> TaskDefinitionKey {
+    pub(crate) fn register(&mut self, request: &Json) -> TaskDefinitionKey {
         self.try_register(request).expect("a task definition")
     }
 
     /// A task definition `web` with one container `web` of 100 MiB.
-    pub(super) fn web(&mut self) -> TaskDefinitionKey {
+    pub(crate) fn web(&mut self) -> TaskDefinitionKey {
         self.register(&json!({
             "family": "web",
             "containerDefinitions": [{"name": "web", "image": "nginx", "memory": 100}],
@@ -128,7 +130,7 @@ impl World {
 }
 
 /// A row of a table: the exception and the text that a request is refused with, or nothing.
-pub(super) fn verdict<T>(result: Result<T, ApiError>) -> String {
+pub(crate) fn verdict<T>(result: Result<T, ApiError>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
         Err(error) => format!("{}: {}", error.exception.name(), error.message),
@@ -136,7 +138,7 @@ pub(super) fn verdict<T>(result: Result<T, ApiError>) -> String {
 }
 
 /// The JSON with the members of `changes` in it, recursively; a list in `changes` replaces the list, null takes away.
-pub(super) fn with(base: &Json, changes: Json) -> Json {
+pub(crate) fn with(base: &Json, changes: Json) -> Json {
     match (base, changes) {
         (Json::Object(base), Json::Object(changes)) => {
             let mut merged = base.clone();

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use berth_model::id::Revision;
+use berth_model::core::id::Revision;
 use berth_model::state::View;
 use parking_lot::Mutex;
 
@@ -23,7 +23,7 @@ const COMPARED_EVERY: Revision = 8;
 pub(super) struct Ledger(Arc<Mutex<Entries>>);
 
 #[derive(Default)]
-struct Entries {
+pub(super) struct Entries {
     proposed: u64,
     /// In the order in which they were acknowledged.
     acknowledged: Vec<(String, Revision)>,

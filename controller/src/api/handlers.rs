@@ -1,0 +1,294 @@
+//! What all handlers do: read a linearizable view, validate, propose, and answer from the state that came of it.
+
+use std::sync::Arc;
+
+use berth_model::command::{Command, Outcome, Rejection};
+use berth_model::core::error::ApiError;
+use berth_model::core::id::{Ids, Region, Revision};
+use berth_model::core::time::Timestamp;
+use berth_model::elbv2::address::Pool;
+use berth_model::state::{State, View};
+use berth_model::validate::{Accepted, Admission, Decided};
+use berth_process::telemetry;
+use tokio::sync::Semaphore;
+use tonic::{Extensions, Request, Response, Status};
+use tracing::{Span, debug};
+
+use super::auth::grant::Sessions;
+use super::auth::oidc::Providers;
+use super::auth::{Authenticator, Principal, confine};
+use super::error::{Error, Unauthenticated};
+use super::load::Load;
+use super::{Basis, Parts, ProposeError};
+use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
+use crate::region::Chosen;
+
+pub(crate) use super::scope::InCluster;
+
+/// Implements every service of the API. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Handlers(Arc<Shared>);
+
+/// What handlers share.
+pub(crate) struct Shared {
+    pub(crate) parts: Parts,
+    pub(crate) load: Load,
+    pub(crate) authenticator: Arc<Authenticator>,
+    /// Sessions whose data channel is at this controller.
+    pub(crate) sessions: Sessions,
+    /// Who vouches for those who have no key.
+    pub(crate) providers: Providers,
+    /// Limits concurrent GetMetricData calls.
+    pub(crate) metric_reads: Arc<Semaphore>,
+}
+
+/// Who calls, and in which region; `None` is the deployment's own.
+struct Caller {
+    principal: Principal,
+    region: Option<Region>,
+}
+
+/// What a handler returns.
+pub(crate) type Answer<T> = Result<Response<T>, Status>;
+
+/// A change that was made.
+pub(crate) struct Done<T> {
+    /// What the answer is about.
+    pub(crate) subject: T,
+    /// What became of the command.
+    pub(crate) outcome: Outcome,
+    /// The state by which it was decided.
+    pub(crate) before: View,
+    /// A state with the change in it.
+    pub(crate) view: View,
+}
+
+/// As [`Done`], without what the answer is about.
+struct Made {
+    outcome: Outcome,
+    before: View,
+    view: View,
+}
+
+/// Why there is a subject where a command was carried out.
+const DECIDED: &str = "it was decided";
+
+/// What a change comes to, by a state.
+type Decide<'a> = dyn FnMut(&State, &mut Admission) -> Result<Option<Command>, ApiError> + Send + 'a;
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// Handlers over these parts.
+    pub(super) fn new(parts: Parts, load: Load, authenticator: Arc<Authenticator>) -> Self {
+        let providers = Providers::new(parts.web.clone());
+        Self(Arc::new(Shared {
+            parts,
+            load,
+            authenticator,
+            sessions: Sessions::default(),
+            providers,
+            metric_reads: Arc::new(Semaphore::new(METRIC_READS)),
+        }))
+    }
+
+    /// What they share.
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.0
+    }
+
+    /// Answers a request that only reads.
+    pub(crate) async fn read<Q: InCluster, A>(
+        &self,
+        request: Request<Q>,
+        answer: impl FnOnce(&Q, &View) -> Result<A, ApiError>,
+    ) -> Answer<A> {
+        let (caller, request) = open(request)?;
+        let view = self.0.linearized_view(caller.region.as_ref()).await?;
+        Ok(Response::new(answer(&request, &view).map_err(Error::from)?))
+    }
+
+    /// As [`Self::read`], for a request whose answer depends on who asks.
+    pub(crate) async fn read_as<Q: InCluster, A>(
+        &self,
+        request: Request<Q>,
+        answer: impl FnOnce(&Q, &View, &Admission) -> Result<A, ApiError>,
+    ) -> Answer<A> {
+        let (caller, request) = open(request)?;
+        let view = self.0.linearized_view(caller.region.as_ref()).await?;
+        let admission = self.0.admission(&caller.principal, &view, self.0.parts.entropy.u128());
+        Ok(Response::new(answer(&request, &view, &admission).map_err(Error::from)?))
+    }
+
+    /// Answers a request that changes something. `answer` gets `None` for what was gone again before it could be shown.
+    pub(crate) async fn change<Q: InCluster, T: Send, A>(
+        &self,
+        request: Request<Q>,
+        validate: impl Fn(&Q, &State, &mut Admission) -> Accepted<T> + Sync,
+        answer: impl FnOnce(T, &View) -> Result<A, Error>,
+    ) -> Answer<A> {
+        let (caller, request) = open(request)?;
+        let mut subject = None;
+        let mut decide = |view: &State, admission: &mut Admission| {
+            let (decided, command) = validate(&request, view, admission)?;
+            subject = Some(decided);
+            Ok(Some(command))
+        };
+        let made = self.0.carry_out(&caller, &mut decide).await?;
+        Ok(Response::new(answer(subject.expect(DECIDED), &made.view)?))
+    }
+
+    /// As [`Self::change`], for a request that may come to nothing to change.
+    pub(crate) async fn decide<Q: InCluster, T: Send, A>(
+        &self,
+        request: Request<Q>,
+        validate: impl Fn(&Q, &State, &mut Admission) -> Decided<T> + Sync,
+        answer: impl FnOnce(Done<T>) -> Result<A, Error>,
+    ) -> Answer<A> {
+        let (caller, request) = open(request)?;
+        let mut subject = None;
+        let mut decide = |view: &State, admission: &mut Admission| {
+            let (decided, command) = validate(&request, view, admission)?;
+            subject = Some(decided);
+            Ok(command)
+        };
+        let Made { outcome, before, view } = self.0.carry_out(&caller, &mut decide).await?;
+        Ok(Response::new(answer(Done { subject: subject.expect(DECIDED), outcome, before, view })?))
+    }
+}
+
+/// The caller of a request, and the request itself, if the caller may ask it of the cluster that it names.
+fn open<Q: InCluster>(request: Request<Q>) -> Result<(Caller, Q), Error> {
+    let (_metadata, extensions, request) = request.into_parts();
+    let caller = Caller::of(&extensions, Q::IS_OF_REGION, request.cluster())?;
+    Ok((caller, request))
+}
+
+/// Adds the cluster that a request is about to its span.
+pub(crate) fn note_cluster(cluster: Option<&str>) {
+    if let Some(cluster) = cluster {
+        Span::current().record("cluster", cluster);
+    }
+}
+
+// === impl Caller ===
+
+impl Caller {
+    /// Who made a request about this cluster, if that is allowed.
+    fn of(extensions: &Extensions, is_of_region: bool, cluster: Option<&str>) -> Result<Self, Error> {
+        note_cluster(cluster);
+        let principal = extensions.get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
+        let region = Chosen::of(extensions).filter(|_| is_of_region).cloned();
+        confine(&principal, region.as_ref(), cluster)?;
+        Ok(Self { principal, region })
+    }
+}
+
+// === impl Shared ===
+
+impl Shared {
+    /// The state of a region that has everything in it that was acknowledged before this was called.
+    pub(crate) async fn linearized_view(&self, region: Option<&Region>) -> Result<View, Error> {
+        Ok(self.parts.consensus.linearized_view().await?.in_region(region))
+    }
+
+    /// The time of day.
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.parts.clock.unix_ms())
+    }
+
+    /// Carries out what `decide` makes of the newest state. When somebody else was faster, it decides again.
+    async fn carry_out(&self, caller: &Caller, decide: &mut Decide<'_>) -> Result<Made, Error> {
+        let seed = self.parts.entropy.u128();
+        let region = caller.region.as_ref();
+        let mut lost = 0;
+        // Whether the leader still is one need not be asked: the log tells, if there is something to write.
+        let mut basis = self.parts.consensus.basis().await;
+        loop {
+            let (view, term) = match basis.take() {
+                Some(Basis { view, term }) => (view.in_region(region), Some(term)),
+                None => (self.linearized_view(region).await?, None),
+            };
+            let mut admission = self.admission(&caller.principal, &view, seed);
+            let command = match (decide(&view, &mut admission), term) {
+                (Ok(Some(command)), _) => command,
+                // There is nothing by which the log could tell.
+                (_, Some(_)) => continue,
+                (Ok(None), None) => {
+                    let before = view.clone();
+                    return Ok(Made { outcome: Outcome::Unchanged, before, view });
+                }
+                (Err(error), None) => return Err(error.into()),
+            };
+            let tasks = tasks_of(&command);
+            let command = view.addressed(command);
+            let proposed = match term {
+                Some(term) => self.parts.consensus.propose_in(term, command).await,
+                None => self.parts.consensus.propose(command).await,
+            };
+            match proposed {
+                Err(error @ (ProposeError::NoLeader | ProposeError::Overloaded)) if term.is_some() => {
+                    debug!(%error, "it is decided again, and proposed for longer");
+                }
+                Ok((_, outcome)) if started_none(&outcome, tasks) && lost < RACES_PER_CALL => {
+                    lost += 1;
+                    debug!(lost, "others took the room that was there");
+                }
+                Ok((revision, outcome)) => {
+                    let after = self.caught_up(revision).await?.in_region(caller.region.as_ref());
+                    return Ok(Made { outcome, before: view, view: after });
+                }
+                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection) => {
+                    lost += 1;
+                    debug!(%rejection, lost, "somebody else was faster");
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn admission(&self, principal: &Principal, view: &State, seed: u128) -> Admission {
+        Admission {
+            // What is in the state is not younger than what comes after it.
+            now: self.now().max(self.parts.consensus.view().newest()),
+            ids: Ids::from_seed(seed),
+            principal: principal.arn(view.scope()),
+            traceparent: telemetry::traceparent(),
+            domain: self.parts.traffic_domain.clone(),
+            has_issuer: self.parts.issues_certificates,
+            // Those of other regions would not see who has them.
+            pool: view.region().map_or_else(|| self.parts.pool.clone(), |_| Pool::default()),
+        }
+    }
+
+    /// The local state of everything, once it is at this revision.
+    pub(crate) async fn caught_up(&self, revision: Revision) -> Result<View, Error> {
+        let mut views = self.parts.consensus.views();
+        let reached = views.wait_for(|view| view.revision() >= revision);
+        match tokio::time::timeout(CATCH_UP, reached).await {
+            Ok(Ok(view)) => Ok(view.clone()),
+            Ok(Err(_)) | Err(_) => Err(Error::Behind),
+        }
+    }
+}
+
+/// How many tasks a command starts.
+fn tasks_of(command: &Command) -> usize {
+    if let Command::StartTasks(start) = command { start.tasks.len() } else { 0 }
+}
+
+/// Whether nothing came of a command that was to start tasks, because where they were placed there is no room any more.
+/// Elsewhere there may be. When only some were refused, the caller learns which: the others run already.
+fn started_none(outcome: &Outcome, tasks: usize) -> bool {
+    matches!(outcome, Outcome::Started { refused } if !refused.is_empty() && refused.len() == tasks)
+}
+
+/// How often it is decided again on a newer state, which may come to something else.
+fn races(rejection: &Rejection) -> usize {
+    match rejection {
+        Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
+        // One of those that race has it each time.
+        Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,
+        Rejection::Refused(_) | Rejection::Malformed(_) => 0,
+    }
+}

@@ -1,0 +1,6 @@
+//! The error of a part of the controller that cannot serve a request at the moment.
+
+/// There is nobody to ask right now: no leader, no majority, no agent. Nothing was changed; trying again may work.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("The request cannot be carried out right now: {0}. Try again.")]
+pub struct Unavailable(pub String);

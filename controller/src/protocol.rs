@@ -1,0 +1,229 @@
+//! The API as AWS serves it, for clients that were written for AWS.
+//!
+//! ```text
+//! HTTP/1.1 ► key ► body (limit) ► signature ► unpack ► codec: read ► the API's routes, in-process ► codec: write
+//! ```
+//!
+//! Every controller serves it on a port of its own. Handlers, authorisation, limits and traces are those of the gRPC
+//! wire: the message goes through [`crate::api`]'s routes with its principal already in it. What is here knows how a
+//! request is signed, named and spelled, and nothing of what it means.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::routing::{any, post};
+use berth_process::clock::Clock;
+use berth_process::entropy::Entropy;
+use berth_process::shutdown::Shutdown;
+use http::HeaderMap;
+use http::request::Parts;
+use tonic::service::Routes;
+use tracing::{debug, warn};
+
+mod body;
+mod call;
+mod cbor;
+mod channel;
+mod codec;
+mod declared;
+pub(crate) mod direct;
+mod event_stream;
+pub(crate) mod exec;
+mod fault;
+mod form;
+#[cfg(any(test, fuzzing))]
+pub mod fuzz;
+pub mod json;
+mod query;
+mod remote_write;
+pub mod schema;
+pub mod sigv4;
+pub mod target;
+
+use channel::Channels;
+use codec::{Codec, Response};
+use fault::Fault;
+use sigv4::{Authorization, Refusal, SESSION_TOKEN};
+use target::Service;
+
+use crate::api::Api;
+use crate::api::auth::grant::Door;
+use crate::api::auth::{Authenticator, Held, is_open_to_all};
+use crate::api::edge::RequestId;
+use crate::api::error::{Error, IntoStatus, Unauthenticated};
+use crate::limits::{BODIES_BYTES, STRANGERS_BYTES};
+use crate::region::{Chosen, Regions};
+
+/// What the endpoint is made of.
+pub struct Endpoint {
+    routes: Routes,
+    authenticator: Arc<Authenticator>,
+    regions: Regions,
+    clock: Clock,
+    entropy: Entropy,
+    scheme: &'static str,
+    channels: Arc<Channels>,
+    room: body::Room,
+    strangers: body::Room,
+}
+
+/// Whether the endpoint is served over TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// It is not.
+    Plain,
+    /// It is.
+    Tls,
+}
+
+// === impl Endpoint ===
+
+impl Endpoint {
+    /// An endpoint in front of `routes`, which are those of `api`. Data channels live no longer than `shutdown`.
+    pub fn new(
+        api: &Api,
+        routes: Routes,
+        (clock, entropy): (Clock, Entropy),
+        transport: Transport,
+        shutdown: Shutdown,
+    ) -> Self {
+        codec::warm_up();
+        let (authenticator, regions) = (api.authenticator(), api.regions());
+        let channels = Channels::new(channel::Parts {
+            routes: routes.clone(),
+            authenticator: Arc::clone(&authenticator),
+            sessions: api.sessions(),
+            conduits: api.conduits(),
+            regions: regions.clone(),
+            clock: clock.clone(),
+            entropy: entropy.clone(),
+            shutdown,
+        });
+        let scheme = match transport {
+            Transport::Plain => "ws",
+            Transport::Tls => "wss",
+        };
+        let (room, strangers) = (body::Room::new(BODIES_BYTES), body::Room::new(STRANGERS_BYTES));
+        let channels = Arc::new(channels);
+        Self { routes, authenticator, regions, clock, entropy, scheme, channels, room, strangers }
+    }
+
+    /// What to serve.
+    pub fn into_routes(self) -> Routes {
+        let channels =
+            Router::new().route(channel::PATH, any(channel::connect)).with_state(Arc::clone(&self.channels));
+        let endpoint = Arc::new(self);
+        let written = Router::new()
+            .route(remote_write::PATH, post(remote_write::write))
+            .with_state(Arc::clone(&endpoint));
+        Routes::from(channels.merge(written).fallback(serve).with_state(endpoint))
+    }
+
+    /// Where the caller found this endpoint, for what it is to open next.
+    fn door(&self, headers: &HeaderMap) -> Door {
+        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        // Whoever stands before it and ends TLS says so.
+        let scheme = if text("x-forwarded-proto") == Some("https") { "wss" } else { self.scheme };
+        text("host").map_or_else(Door::default, |host| Door(format!("{scheme}://{host}")))
+    }
+
+    async fn answer(&self, codec: Codec, request: Request, id: &RequestId) -> Result<Response, Fault> {
+        let (request, body) = request.into_parts();
+        if !request.headers.contains_key(http::header::AUTHORIZATION) && !codec.is_signed() {
+            return self.answer_stranger(codec, &request, body, id).await;
+        }
+        // Nothing is kept for somebody who names no key of ours.
+        let (authorization, held) = match self.held(&request.headers) {
+            Ok(known) => known,
+            Err(fault) => {
+                body::discard(body).await;
+                return Err(fault);
+            }
+        };
+        let sent = self.room.collect(body).await?;
+        authorization.verify(&request, &sent.bytes, &held.secret, self.clock.unix_ms())?;
+        let principal = held.principal;
+        let body = body::unpack(&request.headers, sent.bytes.clone())?;
+        let found = codec.operation(&request, &body);
+        let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;
+        let region = self.region(&authorization, service)?;
+        let message = codec.read(operation, &body)?;
+        let caller = (Some(principal), region, id.clone(), self.door(&request.headers));
+        let known = |fault| declared::known(service, operation, fault);
+        if operation.is_stream {
+            let body = call::begin(&self.routes, operation, &message, caller, &request.headers).await;
+            return Ok(codec::stream(operation, body.map_err(known)?, id));
+        }
+        let answer = call::call(&self.routes, operation, &message, caller, &request.headers).await;
+        codec.answer(service, operation, &answer.map_err(known)?, id)
+    }
+
+    /// Answers somebody who has no key, if he asks for something that needs none.
+    async fn answer_stranger(
+        &self,
+        codec: Codec,
+        request: &Parts,
+        body: Body,
+        id: &RequestId,
+    ) -> Result<Response, Fault> {
+        let sent = self.strangers.collect(body).await?;
+        let found = codec.operation(request, &sent.bytes);
+        let (service, operation) =
+            found.filter(|(_, operation)| is_open_to_all(&operation.path)).ok_or(Refusal::Missing)?;
+        let message = codec.read(operation, &sent.bytes)?;
+        let caller = (None, Chosen::default(), id.clone(), self.door(&request.headers));
+        let answer = call::call(&self.routes, operation, &message, caller, &request.headers).await;
+        codec.answer(service, operation, &answer?, id)
+    }
+
+    /// The region that the request is signed for. Refuses one that is not served, and another service.
+    fn region(&self, signed: &Authorization<'_>, service: &Service) -> Result<Chosen, Refusal> {
+        if signed.service != service.signing_name {
+            let text = format!("Credential should be scoped to correct service: '{}'.", service.signing_name);
+            return Err(Refusal::Invalid(text));
+        }
+        if service.is_global() {
+            return Ok(Chosen::default());
+        }
+        self.regions.choose(signed.region).ok_or_else(|| {
+            let names = self.regions.names();
+            Refusal::Invalid(format!("Credential should be scoped to a valid region: {names}."))
+        })
+    }
+
+    /// The key that a request says it is signed with.
+    fn held<'a>(&self, headers: &'a HeaderMap) -> Result<(Authorization<'a>, Held), Fault> {
+        let authorization = Authorization::of(headers)?;
+        let token = headers.get(SESSION_TOKEN).map(|token| token.to_str());
+        let token = token.transpose().map_err(|_| Refusal::Unrecognized)?;
+        let held = self.authenticator.credentials(authorization.access_key_id, token, self.clock.unix_ms());
+        Ok((authorization, held.map_err(not_held)?))
+    }
+}
+
+/// AWS's own words for keys that nobody knows.
+fn not_held(error: Error) -> Fault {
+    match error {
+        Error::Unauthenticated(Unauthenticated::UnknownKey(_)) => Refusal::Unrecognized.into(),
+        Error::Unauthenticated(Unauthenticated::SessionExpired) => Refusal::Expired.into(),
+        other => Fault::from(&other.into_status()),
+    }
+}
+
+async fn serve(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Response {
+    let id = RequestId::new(endpoint.entropy.u128());
+    let codec = Codec::of(request.headers());
+    match endpoint.answer(codec, request, &id).await {
+        Ok(response) => response,
+        Err(fault) => {
+            if fault.status().is_server_error() {
+                warn!(request_id = %id, exception = fault.name, error = fault.message, "a call was not answered");
+            } else {
+                debug!(request_id = %id, exception = fault.name, error = fault.message, "a call was refused");
+            }
+            codec.fault(&fault, &id)
+        }
+    }
+}

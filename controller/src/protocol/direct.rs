@@ -1,0 +1,132 @@
+//! Calls in JSON of somebody who is known already, to everything that this schema has: the console's.
+//!
+//! Members of Berth's own are in them, and Berth's own services can be called. What it may call is the routes' to say.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use berth_proto::DESCRIPTOR_SET;
+use bytes::Bytes;
+use futures::stream::{BoxStream, SelectAll, StreamExt as _};
+use http::HeaderMap;
+use prost_reflect::DescriptorPool;
+use tonic::service::Routes;
+
+use super::call;
+use super::event_stream::messages;
+use super::json::{self, Times};
+use super::schema::Schema;
+use super::target::Operation;
+use crate::api::auth::Principal;
+use crate::api::auth::grant::Door;
+use crate::api::edge::RequestId;
+use crate::region::Chosen;
+
+pub(crate) use super::body::Room;
+pub(crate) use super::fault::Fault;
+
+/// What comes back.
+pub(crate) enum Answer {
+    /// A JSON document.
+    Whole(Vec<u8>),
+    /// One after the other, until all have ended.
+    Parts(BoxStream<'static, Result<Vec<u8>, Fault>>),
+}
+
+static OPERATIONS: LazyLock<BTreeMap<String, Operation>> = LazyLock::new(operations);
+
+/// Calls what is at `path`, such as `/berth.ecs.v1.Services/UpdateService`. Of an operation that answers in parts, the
+/// document may be a list of requests, whose parts then come as they are ready.
+pub(crate) async fn call(
+    routes: &Routes,
+    path: &str,
+    document: &[u8],
+    caller: (Principal, Chosen, RequestId),
+    headers: &HeaderMap,
+) -> Result<Answer, Fault> {
+    let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
+    let caller = || (Some(caller.0.clone()), caller.1.clone(), caller.2.clone(), Door::default());
+    if !operation.is_stream {
+        let message = json::read(operation.input, document)?;
+        let answer = call::call(routes, operation, &message, caller(), headers).await?;
+        return written(operation, &answer).map(Answer::Whole);
+    }
+    let mut parts = SelectAll::new();
+    for request in requests(document)? {
+        let message = json::read_value(operation.input, &request)?;
+        parts.push(messages(call::begin(routes, operation, &message, caller(), headers).await?));
+    }
+    let written = parts.map(|part| match part {
+        Ok(message) => written(operation, &message),
+        Err(status) => Err(Fault::from(&status)),
+    });
+    Ok(Answer::Parts(written.boxed()))
+}
+
+fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {
+    let document = crate::document::json(document).map_err(|error| Fault::malformed(error.to_string()))?;
+    Ok(match document {
+        serde_json::Value::Array(requests) => requests,
+        request => vec![request],
+    })
+}
+
+fn written(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
+    let mut document = Vec::with_capacity(message.len() * 2);
+    json::write(operation.output, message, Times::EpochSeconds, &mut document)
+        .map_err(|_| Fault::new("ServerException", "The answer could not be written."))?;
+    Ok(document)
+}
+
+/// All whose messages the schema has whole, by their paths.
+fn operations() -> BTreeMap<String, Operation> {
+    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let asked_once = methods.filter(|method| !method.is_client_streaming());
+    let operations = asked_once.filter_map(|method| {
+        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+        let operation = Operation {
+            name: method.name().into(),
+            path: path.as_str().into(),
+            input: Schema::whole(method.input().full_name())?,
+            output: Schema::whole(method.output().full_name())?,
+            is_stream: method.is_server_streaming(),
+            is_strict: false,
+        };
+        Some((path, operation))
+    });
+    operations.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn what_is_berths_own_is_there_too() {
+        let operation = &OPERATIONS["/berth.ecs.v1.Services/DescribeServices"];
+        let answer = berth_proto::ecs::v1::DescribeServicesResponse {
+            services: vec![berth_proto::ecs::v1::Service { lost_count: Some(2), ..Default::default() }],
+            ..Default::default()
+        };
+        let document = written(operation, &answer.encode_to_vec().into()).unwrap();
+        let document: serde_json::Value = serde_json::from_slice(&document).unwrap();
+        assert_eq!(document["services"][0]["lostCount"], 2);
+        assert!(OPERATIONS.contains_key("/berth.admin.v1.Admin/ListControllers"));
+        assert!(!OPERATIONS.contains_key("/berth.admin.v1.Admin/OpenConduit"), "it is asked more than once");
+    }
+
+    #[test]
+    fn bytes_and_unsigned_numbers_come_through() {
+        let operation = &OPERATIONS["/berth.admin.v1.Admin/ReadLogs"];
+        let chunk =
+            berth_proto::agent::v1::LogChunk { bytes: b"<b>".to_vec(), source: 2, ..Default::default() };
+        let document = written(operation, &chunk.encode_to_vec().into()).unwrap();
+        assert_eq!(String::from_utf8(document).unwrap(), r#"{"source":"LOG_SOURCE_STDERR","bytes":"PGI+"}"#);
+        let asked = json::read(operation.input, br#"{"tail": 20}"#).unwrap();
+        let asked = berth_proto::admin::v1::ReadLogsRequest::decode(&*asked).unwrap();
+        assert_eq!(asked.tail, Some(20));
+    }
+}

@@ -1,0 +1,154 @@
+//! Certificates, as the Certificate Manager has them: the handlers. Keys are sealed before they are proposed, and nobody is told them again but proxies.
+
+use berth_model::acm::seal_of;
+use berth_model::acm::validate::{self, Brought};
+use berth_model::core::error::{ApiError, Exception};
+use berth_proto::acm::v1 as pb;
+use berth_proto::acm::v1::certificates_server::Certificates;
+use tonic::Request;
+
+use crate::api::error::IntoStatus as _;
+use crate::api::handlers::{Answer, Handlers};
+
+pub mod acme;
+pub(crate) mod read;
+
+impl Certificates for Handlers {
+    async fn import_certificate(
+        &self,
+        request: Request<pb::ImportCertificateRequest>,
+    ) -> Answer<pb::ImportCertificateResponse> {
+        let shared = self.shared();
+        let entropy = &shared.parts.entropy;
+        let read = read::read(request.get_ref()).map_err(|refusal| refusal.into_status())?;
+        let id = match request.get_ref().certificate_arn().rsplit('/').next() {
+            Some(known) if !known.is_empty() => known.to_owned(),
+            _ => uuid(entropy.u128()),
+        };
+        let brought = Brought {
+            sealed_key: shared.authenticator.seal(&seal_of(&id), &read.key_pem, entropy),
+            id,
+            spec: read.spec,
+            body_pem: read.body_pem,
+            chain_pem: read.chain_pem,
+        };
+        let import =
+            |request: &_, view: &_, admission: &mut _| validate::import(request, &brought, view, admission);
+        let answer = self.change(request, import, |arn, _| {
+            Ok(pb::ImportCertificateResponse { certificate_arn: Some(arn) })
+        });
+        answer.await
+    }
+
+    async fn request_certificate(
+        &self,
+        request: Request<pb::RequestCertificateRequest>,
+    ) -> Answer<pb::RequestCertificateResponse> {
+        let shared = self.shared();
+        if !shared.parts.issues_certificates {
+            let text = "There is nobody to issue certificates: tell controllers of an ACME server with --acme-directory, or import one.";
+            return Err(ApiError::new(Exception::Validation, text).into_status());
+        }
+        let id = uuid(shared.parts.entropy.u128());
+        let ask = |request: &_, view: &_, admission: &mut _| validate::request(request, &id, view, admission);
+        let answer = self.decide(request, ask, |done| {
+            Ok(pb::RequestCertificateResponse { certificate_arn: Some(done.subject) })
+        });
+        answer.await
+    }
+
+    async fn describe_certificate(
+        &self,
+        request: Request<pb::DescribeCertificateRequest>,
+    ) -> Answer<pb::DescribeCertificateResponse> {
+        let (now, domain) = (self.shared().now(), &self.shared().parts.traffic_domain);
+        let answer = self.read(request, |request, view| {
+            let mut certificate = validate::describe(request, view, now)?;
+            let records = certificate.domain_validation_options.iter_mut();
+            for record in records.filter_map(|option| option.resource_record.as_mut()) {
+                // Whatever is in it leads to the hosts with a proxy.
+                record.value = Some(format!("acm.{domain}."));
+            }
+            Ok(pb::DescribeCertificateResponse { certificate: Some(certificate) })
+        });
+        answer.await
+    }
+
+    async fn get_certificate(
+        &self,
+        request: Request<pb::GetCertificateRequest>,
+    ) -> Answer<pb::GetCertificateResponse> {
+        let answer = self.read(request, |request, view| {
+            let found = validate::find(request.certificate_arn(), view)?;
+            Ok(pb::GetCertificateResponse {
+                certificate: Some(found.body_pem.clone()),
+                certificate_chain: Some(found.chain_pem.clone()).filter(|chain| !chain.is_empty()),
+            })
+        });
+        answer.await
+    }
+
+    async fn list_certificates(
+        &self,
+        request: Request<pb::ListCertificatesRequest>,
+    ) -> Answer<pb::ListCertificatesResponse> {
+        let now = self.shared().now();
+        let answer = self.read(request, |request, view| {
+            let page = validate::list(request, view, now)?;
+            Ok(pb::ListCertificatesResponse {
+                certificate_summary_list: page.items,
+                next_token: page.next_token,
+            })
+        });
+        answer.await
+    }
+
+    async fn delete_certificate(
+        &self,
+        request: Request<pb::DeleteCertificateRequest>,
+    ) -> Answer<pb::DeleteCertificateResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
+        self.change(request, delete, |(), _| Ok(pb::DeleteCertificateResponse {})).await
+    }
+
+    async fn add_tags_to_certificate(
+        &self,
+        request: Request<pb::AddTagsToCertificateRequest>,
+    ) -> Answer<pb::AddTagsToCertificateResponse> {
+        let add = |request: &pb::AddTagsToCertificateRequest, view: &_, _: &mut _| {
+            validate::change_tags(request.certificate_arn(), &request.tags, &[], view)
+        };
+        self.change(request, add, |(), _| Ok(pb::AddTagsToCertificateResponse {})).await
+    }
+
+    async fn remove_tags_from_certificate(
+        &self,
+        request: Request<pb::RemoveTagsFromCertificateRequest>,
+    ) -> Answer<pb::RemoveTagsFromCertificateResponse> {
+        let remove = |request: &pb::RemoveTagsFromCertificateRequest, view: &_, _: &mut _| {
+            validate::change_tags(request.certificate_arn(), &[], &request.tags, view)
+        };
+        self.change(request, remove, |(), _| Ok(pb::RemoveTagsFromCertificateResponse {})).await
+    }
+
+    async fn list_tags_for_certificate(
+        &self,
+        request: Request<pb::ListTagsForCertificateRequest>,
+    ) -> Answer<pb::ListTagsForCertificateResponse> {
+        let answer = self.read(request, |request, view| {
+            let tags = &validate::find(request.certificate_arn(), view)?.tags;
+            let tag = |(key, value): (&String, &String)| pb::Tag {
+                key: Some(key.clone()),
+                value: Some(value.clone()),
+            };
+            Ok(pb::ListTagsForCertificateResponse { tags: tags.iter().map(tag).collect() })
+        });
+        answer.await
+    }
+}
+
+/// A number as ids of certificates are written.
+fn uuid(number: u128) -> String {
+    let digits = format!("{number:032x}");
+    [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]].join("-")
+}

@@ -1,0 +1,305 @@
+//! Certificates from an ACME server: ordered, proven and renewed by the leader. Source: RFC 8555.
+//!
+//! The server asks the hosts of a certificate for a proof, over HTTP. It is in the state and in the table of all proxies, so whichever is asked
+//! knows it; the server is called once they say so. A new leader begins an order anew, but not before the server's last `Retry-After`.
+
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::acm::{self, Certificate, Failure, seal_of};
+use berth_model::command::{Command, Rejection};
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::core::wire::Wire;
+use berth_process::entropy::Entropy;
+use berth_process::net::Web;
+use berth_process::shutdown::Shutdown;
+use berth_process::telemetry::chain;
+use futures::FutureExt as _;
+use instant_acme::{
+    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewOrder, Order,
+    OrderStatus, RetryPolicy,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use tokio::time::{sleep, timeout};
+
+use self::account::Accounts;
+use self::client::Client;
+use crate::api::auth::SealingKey;
+use crate::feed::Feed;
+use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
+use crate::proposer::{ProposeError, Proposer};
+use crate::services::acm::read::fit;
+use crate::traffic::Heard;
+
+mod account;
+mod client;
+mod renewal;
+mod schedule;
+
+pub use account::{BindingError, read_binding};
+
+/// How long proxies may take to know a proof. Without any the server finds nobody, and says so.
+const SPREAD: Duration = Duration::from_secs(10);
+const SPREAD_LOOK: Duration = Duration::from_millis(50);
+
+/// How long a server may take to look at a proof, and to issue.
+const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90));
+
+/// How often a change is decided again when somebody else changes the same certificate.
+const RACES: usize = 5;
+
+/// Who has certificates issued. Cheap to clone.
+#[derive(Clone)]
+pub struct Issuer {
+    /// URL of the server's directory.
+    pub directory: String,
+    /// Credentials for external account binding, if the server requires it.
+    pub binding: Option<Arc<ExternalAccountKey>>,
+    /// How it is asked.
+    pub web: Web,
+    /// Under which private keys are kept.
+    pub key: Arc<SealingKey>,
+    /// What proxies answer.
+    pub heard: Heard,
+    /// Where seals come from.
+    pub entropy: Entropy,
+}
+
+/// A certificate, and where it is.
+type At = (Option<Region>, String);
+
+/// Why there is no certificate.
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("the request to the ACME server failed")]
+    Server(#[from] instant_acme::Error),
+    #[error("the ACME server offers no HTTP-01 challenge for {0}")]
+    NoChallenge(String),
+    #[error("domain validation failed: {0}")]
+    NotProven(String),
+    #[error("cannot create the certificate signing request")]
+    Request(#[from] rcgen::Error),
+    #[error("the certificate cannot be used: {0}")]
+    Unusable(String),
+    #[error("cannot store the certificate")]
+    Propose(#[from] ProposeError),
+    #[error("the order did not complete within {ACME_ORDER_TIMEOUT:?}")]
+    Timeout,
+    #[error("the ACME client failed; check the URLs of the server's directory")]
+    Panic,
+    #[error("the certificate was deleted")]
+    Gone,
+}
+
+/// Who has certificates issued as long as this controller leads.
+struct Issuing {
+    issuer: Issuer,
+    feed: Feed,
+    proposer: Proposer,
+    accounts: Accounts,
+}
+
+/// Whether the server responded with this problem type. Source: RFC 8555, section 6.7.
+fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
+    let instant_acme::Error::Api(problem) = error else { return false };
+    problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
+}
+
+// === impl Issuer ===
+
+impl Issuer {
+    /// Gets what is due, for as long as this controller leads.
+    pub(crate) async fn run(self, feed: Feed, proposer: Proposer, epoch: Shutdown) -> Result<(), Infallible> {
+        let (issuing, token) =
+            (Issuing { issuer: self, feed, proposer, accounts: Accounts::default() }, epoch.token().clone());
+        token.run_until_cancelled_owned(schedule::run(&issuing)).await;
+        Ok(())
+    }
+}
+
+// === impl Issuing ===
+
+impl Issuing {
+    fn client(&self) -> Client {
+        Client::new(self.issuer.web.clone(), self.proposer.clone())
+    }
+
+    /// Orders a certificate once, and records why that failed if it did.
+    async fn attempt(&self, at: &At, client: &Client) -> Result<(), Error> {
+        // The library panics on a malformed URL in the server's directory.
+        let order = AssertUnwindSafe(Box::pin(self.issue(at, client))).catch_unwind();
+        let error = match timeout(ACME_ORDER_TIMEOUT, order).await {
+            Ok(Ok(Ok(()) | Err(Error::Gone))) => return Ok(()),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_panic)) => Error::Panic,
+            Err(_elapsed) => Error::Timeout,
+        };
+        let reason: String = chain(&error).to_string().chars().take(ACME_REASON_CHARS).collect();
+        tracing::warn!(certificate = at.1, error = reason, "cannot issue a certificate; will retry");
+        let failure = Failure { reason, retry_after: client.retry_after() };
+        let stored = self.change(at, |certificate, _| {
+            certificate.request.get_or_insert_default().failure = Some(failure.clone());
+        });
+        // It is rejected until every controller has been upgraded.
+        if let Err(error) = stored.await {
+            tracing::debug!(certificate = at.1, error = %chain(&error), "cannot store a failure reason");
+        }
+        Err(error)
+    }
+
+    async fn issue(&self, at: &At, client: &Client) -> Result<(), Error> {
+        let certificate = self.find(at).ok_or(Error::Gone)?;
+        let names = certificate.request.clone().unwrap_or_default().names;
+        let account = self.account(at, client).await?;
+        let identifiers: Vec<Identifier> = names.iter().cloned().map(Identifier::Dns).collect();
+        let mut order = new_order(&account, &identifiers, &certificate, client).await?;
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Valid {
+                continue;
+            }
+            let name = authorization.identifier().to_string();
+            let challenge = authorization.challenge(ChallengeType::Http01);
+            let mut challenge = challenge.ok_or(Error::NoChallenge(name))?;
+            let (token, proof) = (challenge.token.clone(), challenge.key_authorization().as_str().to_owned());
+            self.spread(at, &token, &proof).await?;
+            challenge.set_ready().await?;
+        }
+        let status = order.poll_ready(&PATIENCE).await?;
+        if status != OrderStatus::Ready {
+            return Err(Error::NotProven(validation_error(&mut order).await));
+        }
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::new(names)?;
+        params.distinguished_name = DistinguishedName::new();
+        order.finalize_csr(params.serialize_request(&key)?.der()).await?;
+        let issued = order.poll_certificate(&PATIENCE).await?;
+        let (body, above) = first(&issued);
+        let read = fit(body, above, key.serialize_pem()).map_err(|error| Error::Unusable(error.message))?;
+        let sealed_key = self.issuer.key.seal(&seal_of(&at.1), &read.key_pem, &self.issuer.entropy);
+        self.change(at, |certificate, now| {
+            certificate.spec = Wire::new(read.spec.clone());
+            certificate.body_pem.clone_from(&read.body_pem);
+            certificate.chain_pem.clone_from(&read.chain_pem);
+            certificate.sealed_key.clone_from(&sealed_key);
+            certificate.imported_at = now;
+            let request = certificate.request.get_or_insert_default();
+            request.proofs.clear();
+            request.failure = None;
+        })
+        .await?;
+        tracing::info!(certificate = at.1, "a certificate was issued");
+        Ok(())
+    }
+
+    /// Has all proxies know a proof.
+    async fn spread(&self, at: &At, token: &str, proof: &str) -> Result<(), Error> {
+        self.change(at, |certificate, _| {
+            let request = certificate.request.get_or_insert_default();
+            request.proofs.insert(token.to_owned(), proof.to_owned());
+        })
+        .await?;
+        let region = self.feed.view().in_region(at.0.as_ref()).scope().region.clone();
+        let knowing = async {
+            while !self.is_known(&region, token) {
+                sleep(SPREAD_LOOK).await;
+            }
+        };
+        if timeout(SPREAD, knowing).await.is_err() {
+            tracing::info!(certificate = at.1, "not all proxies know how to prove whose a host is");
+        }
+        Ok(())
+    }
+
+    /// Whether all proxies of a region answer a token, and there are any.
+    fn is_known(&self, region: &str, token: &str) -> bool {
+        let reports = self.issuer.heard.reports();
+        let mut here = reports.iter().filter(|report| report.region == region).peekable();
+        here.peek().is_some() && here.all(|report| report.proofs.iter().any(|known| known == token))
+    }
+
+    fn find(&self, (region, id): &At) -> Option<Certificate> {
+        let view = self.feed.view().in_region(region.as_ref());
+        view.certificates().find(|certificate| certificate.id == *id).cloned()
+    }
+
+    /// Changes a certificate as it is now, whoever else does.
+    async fn change(
+        &self,
+        at: &At,
+        how: impl Fn(&mut Certificate, Timestamp) + Send + Sync,
+    ) -> Result<(), Error> {
+        let mut races = 0;
+        loop {
+            let before = self.find(at).ok_or(Error::Gone)?;
+            let mut next = before.clone();
+            how(&mut next, self.proposer.now());
+            if next == before {
+                return Ok(());
+            }
+            next.generation += 1;
+            let put = Command::Acm(acm::Command::Put(Box::new(next))).in_region(at.0.as_ref());
+            match self.proposer.propose(put).await {
+                Err(ProposeError::Rejected(Rejection::Stale { .. })) if races < RACES => {
+                    races += 1;
+                    sleep(SPREAD_LOOK).await;
+                }
+                done => return done.map(drop).map_err(Into::into),
+            }
+        }
+    }
+}
+
+/// A renewal names the certificate that it replaces, if the server accepts that. Source: RFC 9773, section 5.
+async fn new_order(
+    account: &Account,
+    identifiers: &[Identifier],
+    current: &Certificate,
+    client: &Client,
+) -> Result<Order, instant_acme::Error> {
+    if let Some(id) = renewal::identifier(&current.body_pem) {
+        let order = account.new_order(&NewOrder::new(identifiers).replaces(id)).await;
+        if order.is_ok() || client.retry_after().is_some() {
+            return order;
+        }
+    }
+    account.new_order(&NewOrder::new(identifiers)).await
+}
+
+/// The server's explanation of an invalid order.
+async fn validation_error(order: &mut Order) -> String {
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(mut authorization)) = authorizations.next().await {
+        let Ok(state) = authorization.refresh().await else { break };
+        if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
+            return problem.to_string();
+        }
+    }
+    "the ACME server gave no reason".to_owned()
+}
+
+/// The first certificate of a chain in PEM, and those above it.
+fn first(chain: &str) -> (String, String) {
+    const END: &str = "-----END CERTIFICATE-----";
+    let (body, above) = chain.split_once(END).unwrap_or((chain, ""));
+    (format!("{}{END}\n", body.trim_start()), above.trim_start().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chain_begins_with_the_certificate_itself() {
+        let one = |text: &str| format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
+        assert_eq!(
+            first(&format!("{}\n{}{}", one("a"), one("b"), one("c"))),
+            (one("a"), one("b") + &one("c"))
+        );
+        assert_eq!(first(&one("a")), (one("a"), String::new()));
+    }
+}

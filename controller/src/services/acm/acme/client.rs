@@ -1,0 +1,83 @@
+//! HTTP for one ACME order or renewal check. Remembers `Retry-After`, which the library leaves out of its errors.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_smithy_types::date_time::{DateTime, Format};
+use berth_model::core::time::Timestamp;
+use berth_process::net::Web;
+use http::header::RETRY_AFTER;
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Bytes;
+use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use parking_lot::Mutex;
+
+use crate::limits::ACME_RETRY_AFTER;
+use crate::proposer::Proposer;
+use crate::web;
+
+/// Clones share the remembered `Retry-After`.
+#[derive(Clone)]
+pub(super) struct Client {
+    web: Web,
+    proposer: Proposer,
+    retry_after: Arc<Mutex<Option<Timestamp>>>,
+}
+
+// === impl Client ===
+
+impl Client {
+    pub(super) fn new(web: Web, proposer: Proposer) -> Self {
+        Self { web, proposer, retry_after: Arc::default() }
+    }
+
+    /// The `Retry-After` of the last response.
+    pub(super) fn retry_after(&self) -> Option<Timestamp> {
+        *self.retry_after.lock()
+    }
+
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, web::Error> {
+        let mut response = web::exchange(&self.web, request).await?;
+        let now = self.proposer.now();
+        let header = response.headers_mut().remove(RETRY_AFTER);
+        let delay = header.and_then(|header| delay(header.to_str().ok()?, now));
+        *self.retry_after.lock() = delay.map(|delay| now.plus(delay));
+        // The library polls by this header, and needs it neither zero nor large enough to overflow.
+        if let Some(delay) = delay {
+            response.headers_mut().insert(RETRY_AFTER, delay.as_secs().max(1).into());
+        }
+        Ok(response)
+    }
+}
+
+impl HttpClient for Client {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, instant_acme::Error>> + Send>> {
+        let client = self.clone();
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            let response = client.send(Request::from_parts(head, body.to_bytes())).await;
+            let (parts, body) =
+                response.map_err(|error| instant_acme::Error::Other(error.into()))?.into_parts();
+            Ok(BytesResponse { parts, body: Box::new(body) })
+        })
+    }
+}
+
+/// `Retry-After` is a number of seconds or a date. Source: RFC 9110, section 10.2.3.
+fn delay(header: &str, now: Timestamp) -> Option<Duration> {
+    let delay = match header.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => timestamp(header, Format::HttpDate)?.since(now),
+    };
+    Some(delay.min(ACME_RETRY_AFTER))
+}
+
+pub(super) fn timestamp(text: &str, format: Format) -> Option<Timestamp> {
+    DateTime::from_str(text, format).ok()?.to_millis().ok().map(Timestamp::from_unix_ms)
+}

@@ -1,0 +1,191 @@
+//! What the command line asks for and the ECS API has no word for: the handlers.
+
+use berth_model::core::error::ApiError;
+use berth_model::servicediscovery::validate::describe::describe as describe_names;
+use berth_proto::admin::v1 as pb;
+use berth_proto::admin::v1::admin_server::Admin;
+use berth_proto::agent::v1::{ConduitOutput, LogChunk};
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::api::RemoveError;
+use crate::api::error::{Error, IntoStatus};
+use crate::api::handlers::{Answer, Handlers};
+use crate::backup;
+use crate::region::Chosen;
+
+mod conduit;
+mod events;
+mod keys;
+mod load;
+mod logs;
+mod security_groups;
+mod usage;
+
+/// What one message of a backup carries.
+const BACKUP_PART_BYTES: usize = 256 << 10;
+
+type Stream<T> = BoxStream<'static, Result<T, Status>>;
+
+impl Admin for Handlers {
+    type WatchEventsStream = Stream<pb::Event>;
+    type ReadLogsStream = Stream<LogChunk>;
+    type OpenConduitStream = Stream<ConduitOutput>;
+    type SaveBackupStream = Stream<pb::BackupPart>;
+
+    async fn list_controllers(
+        &self,
+        _: Request<pb::ListControllersRequest>,
+    ) -> Answer<pb::ListControllersResponse> {
+        let controllers = self.shared().parts.membership.controllers().await.map_err(Error::from)?;
+        let (aws_address, aws_tls) = (self.shared().parts.aws_address.clone(), self.shared().parts.aws_tls);
+        Ok(Response::new(pb::ListControllersResponse { controllers, aws_address, aws_tls }))
+    }
+
+    async fn remove_controller(
+        &self,
+        request: Request<pb::RemoveControllerRequest>,
+    ) -> Answer<pb::RemoveControllerResponse> {
+        let digits = request.into_inner().controller_id;
+        let id = u64::from_str_radix(&digits, 16)
+            .map_err(|_| ApiError::invalid(format!("{digits:?} is not a controller id: hexadecimal digits.")))
+            .map_err(IntoStatus::into_status)?;
+        self.shared().parts.membership.remove(id).await.map_err(|error| match error {
+            RemoveError::Unknown(_) => ApiError::invalid(error.to_string()).into_status(),
+            RemoveError::Refused(_) => ApiError::client(error.to_string()).into_status(),
+            RemoveError::Unavailable(unavailable) => unavailable.into_status(),
+        })?;
+        Ok(Response::new(pb::RemoveControllerResponse {}))
+    }
+
+    async fn list_reconcilers(
+        &self,
+        _: Request<pb::ListReconcilersRequest>,
+    ) -> Answer<pb::ListReconcilersResponse> {
+        let reconcilers = self.shared().parts.reconcilers.reconcilers().await.map_err(Error::from)?;
+        Ok(Response::new(pb::ListReconcilersResponse { reconcilers }))
+    }
+
+    async fn roll_back_service(
+        &self,
+        request: Request<pb::RollBackServiceRequest>,
+    ) -> Answer<pb::RollBackServiceResponse> {
+        self.change(request, crate::services::ecs::service_deployment::roll_back, |(key, id), view| {
+            let service_deployment_arn = view.scope().service_deployment(&key, id);
+            Ok(pb::RollBackServiceResponse { service_deployment_arn })
+        })
+        .await
+    }
+
+    async fn watch_events(
+        &self,
+        request: Request<pb::WatchEventsRequest>,
+    ) -> Answer<Self::WatchEventsStream> {
+        let region = Chosen::of(request.extensions()).cloned();
+        events::watch(self.shared(), region, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn save_backup(&self, _: Request<pb::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
+        let shared = self.shared();
+        let view = shared.linearized_view(None).await.map_err(IntoStatus::into_status)?;
+        let (generation, now) = (shared.parts.consensus.generation(), shared.now());
+        let encoded = tokio::task::spawn_blocking(move || backup::encode(&view, generation, now)).await;
+        let encoded = encoded.map_err(|ended| Status::internal(ended.to_string()))?;
+        let parts = (0..encoded.len()).step_by(BACKUP_PART_BYTES);
+        let parts = parts.map(move |at| {
+            let end = encoded.len().min(at + BACKUP_PART_BYTES);
+            Ok(pb::BackupPart { data: encoded[at..end].to_vec() })
+        });
+        Ok(Response::new(stream::iter(parts).boxed()))
+    }
+
+    async fn create_access_key(
+        &self,
+        request: Request<pb::CreateAccessKeyRequest>,
+    ) -> Answer<pb::CreateAccessKeyResponse> {
+        keys::create(self, request).await
+    }
+
+    async fn list_access_keys(
+        &self,
+        _: Request<pb::ListAccessKeysRequest>,
+    ) -> Answer<pb::ListAccessKeysResponse> {
+        keys::list(self).await
+    }
+
+    async fn update_access_key(
+        &self,
+        request: Request<pb::UpdateAccessKeyRequest>,
+    ) -> Answer<pb::UpdateAccessKeyResponse> {
+        keys::update(self, request).await
+    }
+
+    async fn delete_access_key(
+        &self,
+        request: Request<pb::DeleteAccessKeyRequest>,
+    ) -> Answer<pb::DeleteAccessKeyResponse> {
+        keys::delete(self, request).await
+    }
+
+    async fn open_conduit(
+        &self,
+        request: Request<Streaming<pb::ConduitRequest>>,
+    ) -> Answer<Self::OpenConduitStream> {
+        conduit::open(self.shared(), request).await.map(Response::new)
+    }
+
+    async fn create_security_group(
+        &self,
+        request: Request<pb::CreateSecurityGroupRequest>,
+    ) -> Answer<pb::CreateSecurityGroupResponse> {
+        security_groups::create(self, request).await
+    }
+
+    async fn change_security_group(
+        &self,
+        request: Request<pb::ChangeSecurityGroupRequest>,
+    ) -> Answer<pb::ChangeSecurityGroupResponse> {
+        security_groups::change(self, request).await
+    }
+
+    async fn describe_security_groups(
+        &self,
+        request: Request<pb::DescribeSecurityGroupsRequest>,
+    ) -> Answer<pb::DescribeSecurityGroupsResponse> {
+        security_groups::describe(self, request).await
+    }
+
+    async fn delete_security_group(
+        &self,
+        request: Request<pb::DeleteSecurityGroupRequest>,
+    ) -> Answer<pb::DeleteSecurityGroupResponse> {
+        security_groups::delete(self, request).await
+    }
+
+    async fn describe_names(
+        &self,
+        request: Request<pb::DescribeNamesRequest>,
+    ) -> Answer<pb::DescribeNamesResponse> {
+        let domain = &self.shared().parts.traffic_domain;
+        self.read(request, |request, view| describe_names(request, view, domain)).await
+    }
+
+    async fn read_usage(&self, request: Request<pb::ReadUsageRequest>) -> Answer<pb::ReadUsageResponse> {
+        let region = Chosen::of(request.extensions()).cloned();
+        usage::read(self.shared(), region.as_ref(), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn describe_load(
+        &self,
+        request: Request<pb::DescribeLoadRequest>,
+    ) -> Answer<pb::DescribeLoadResponse> {
+        let region = Chosen::of(request.extensions()).cloned();
+        load::describe(self.shared(), region.as_ref(), &request.into_inner()).await.map(Response::new)
+    }
+
+    async fn read_logs(&self, request: Request<pb::ReadLogsRequest>) -> Answer<Self::ReadLogsStream> {
+        let region = Chosen::of(request.extensions()).cloned();
+        logs::read(self.shared(), region.as_ref(), request.into_inner()).await.map(Response::new)
+    }
+}

@@ -1,0 +1,97 @@
+//! ReadLogs: finds the task, and passes on what its agent sends or what the archive has.
+
+use std::sync::Arc;
+
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::task::Task;
+use berth_model::ecs::view::name;
+use berth_model::state::State;
+use berth_proto::admin::v1 as pb;
+use berth_proto::agent::v1::{LogChunk, OpenLogs};
+use futures::StreamExt;
+use futures::stream;
+use tonic::Status;
+
+use super::Stream;
+use crate::api::error::{Error, IntoStatus};
+use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+
+mod archived;
+
+/// Opens the stream of what a task's containers printed.
+pub(super) async fn read(
+    shared: &Shared,
+    region: Option<&Region>,
+    request: pb::ReadLogsRequest,
+) -> Result<Stream<LogChunk>, Status> {
+    note_cluster(request.cluster());
+    let slot = shared.load.open_stream()?;
+    let view = shared.linearized_view(region).await?;
+    let task = find(&request.cluster, &request.task, &view).map_err(IntoStatus::into_status)?;
+    if !request.container.is_empty() && !has_container(task, &request.container, &view) {
+        let message = format!("The task has no container {:?}.", request.container);
+        return Err(ApiError::new(Exception::InvalidParameter, message).into_status());
+    }
+    let since = request.since_seconds.map(|seconds| {
+        let ago_ms = i64::from(seconds) * 1_000;
+        Timestamp::from_unix_ms(shared.now().unix_ms().saturating_sub(ago_ms))
+    });
+    let whole = shared.linearized_view(None).await?;
+    let definition = view.task_definition(&task.definition);
+    let containers = definition.iter().flat_map(|definition| &definition.definition.container_definitions);
+    let wanted: Vec<_> =
+        containers.filter(|it| request.container.is_empty() || request.container == it.name()).collect();
+    let regions = &shared.parts.regions;
+    let (mut places, mut others) = (Vec::new(), Vec::new());
+    for container in wanted {
+        match archived::place(container, task, regions, &view, &whole) {
+            Some(place) => places.push(place),
+            None => others.push(container.name().to_owned()),
+        }
+    }
+    // When none is in the archive, the agent is asked for all at once.
+    let asked = if places.is_empty() { vec![request.container.clone()] } else { others };
+    let (id, instance) = (task.id, task.instance);
+    drop(view);
+    let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };
+    let mut streams: Vec<Stream<LogChunk>> = Vec::new();
+    for place in places {
+        let (archive, consensus) = (Arc::clone(&shared.parts.archive), Arc::clone(&shared.parts.consensus));
+        streams.push(archived::read(archive, consensus, (region.cloned(), id), place, part));
+    }
+    for container in asked {
+        let open = OpenLogs {
+            request_id: format!("{:032x}", shared.parts.entropy.u128()),
+            task_id: id.to_string(),
+            container,
+            follow: request.follow,
+            tail: request.tail,
+            since: since.map(Timestamp::to_message),
+        };
+        streams.push(shared.parts.logs.open(instance, open).await.map_err(Error::from)?);
+    }
+    let chunks = stream::select_all(streams);
+    // Held until the client goes away or there is no more, either of which drops the stream.
+    let chunks = chunks.map(move |chunk| {
+        let _slot = &slot;
+        chunk
+    });
+    Ok(chunks.boxed())
+}
+
+/// The task that a request names by its id or ARN.
+pub(super) fn find<'a>(cluster: &str, task: &str, view: &'a State) -> Result<&'a Task, ApiError> {
+    let cluster = name::active_cluster(Some(cluster), view)?;
+    let id = name::task(task, &cluster.name, view)?;
+    let missing = || ApiError::invalid("The referenced task was not found.");
+    view.task(id).map(AsRef::as_ref).filter(|task| task.cluster == cluster.name).ok_or_else(missing)
+}
+
+pub(super) fn has_container(task: &Task, container: &str, view: &State) -> bool {
+    let definition = view.task_definition(&task.definition);
+    let mut defined = definition.iter().flat_map(|definition| &definition.facts.containers);
+    defined.any(|defined| defined.name == container)
+        || task.observed.containers.iter().any(|seen| seen.name == container)
+}

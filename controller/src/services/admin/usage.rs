@@ -1,0 +1,28 @@
+//! ReadUsage: finds the task, and asks its agent.
+
+use berth_model::core::id::Region;
+use berth_proto::admin::v1 as pb;
+use berth_proto::agent::v1::ReadUsage;
+use tonic::Status;
+
+use super::logs::find;
+use crate::api::error::{Error, IntoStatus};
+use crate::api::handlers::{InCluster as _, Shared, note_cluster};
+
+/// What a task uses, as its agent tells.
+pub(super) async fn read(
+    shared: &Shared,
+    region: Option<&Region>,
+    request: pb::ReadUsageRequest,
+) -> Result<pb::ReadUsageResponse, Status> {
+    note_cluster(request.cluster());
+    let view = shared.linearized_view(region).await?;
+    let task = find(&request.cluster, &request.task, &view).map_err(IntoStatus::into_status)?;
+    let question = ReadUsage {
+        request_id: String::new(),
+        task_id: task.id.to_string(),
+        since_seconds: request.since_seconds,
+    };
+    let answer = shared.parts.usage.read(task.instance, question).await.map_err(Error::from)?;
+    Ok(pb::ReadUsageResponse { containers: answer.containers, pulls: answer.pulls })
+}

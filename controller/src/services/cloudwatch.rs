@@ -1,0 +1,268 @@
+//! Metrics and alarms, as CloudWatch has them: the handlers.
+
+use std::sync::Arc;
+
+use berth_model::cloudwatch::metric::Source;
+use berth_model::cloudwatch::validate::samples::{self, Datum};
+use berth_model::cloudwatch::validate::{alarm, describe, mute, read};
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::time::Timestamp;
+use berth_model::state::State;
+use berth_proto::cloudwatch::v1 as pb;
+use berth_proto::cloudwatch::v1::alarms_server::Alarms;
+use berth_proto::cloudwatch::v1::metrics_server::Metrics;
+use berth_proto::peer::v1 as peer;
+use tonic::{Request, Response, Status};
+
+use crate::api::error::{Error, IntoStatus as _};
+use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
+
+pub(crate) mod alarm_action;
+pub mod collect;
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// Answers a request that reads metrics, which may be on a disk.
+    async fn measured<Q: InCluster + Clone + 'static, A: Send + 'static>(
+        &self,
+        request: Request<Q>,
+        answer: impl FnOnce(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError> + Send + 'static,
+    ) -> Answer<A> {
+        let now = self.shared().now();
+        let (request, view) =
+            self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
+        let source = self.shared().parts.metrics.of(&view.scope().region);
+        let looked = tokio::task::spawn_blocking(move || answer(&request, &view, &source, now)).await;
+        let answer = looked.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(answer.map_err(|error| Error::from(error).into_status())?))
+    }
+}
+
+impl Metrics for Handlers {
+    async fn put_metric_data(
+        &self,
+        request: Request<pb::PutMetricDataRequest>,
+    ) -> Answer<pb::PutMetricDataResponse> {
+        let now = self.shared().now();
+        let checked = self
+            .read(request, |request, view| Ok((view.scope().region.clone(), samples::put(request, now)?)));
+        let (region, (samples, invalid)) = checked.await?.into_inner();
+        let points = samples.into_iter().map(|datum| point(&region, datum)).collect();
+        let left_out =
+            self.shared().parts.metrics.put(peer::StoreMetricsRequest { points, is_whole: false }).await;
+        if left_out > 0 {
+            let message = format!(
+                "{left_out} data points of new metrics were not stored: the limit is {METRICS_PER_NAMESPACE} custom metrics in a \
+                 namespace and {CUSTOM_METRICS} in total. Each combination of dimensions is a metric. The other data points were stored."
+            );
+            return Err(ApiError::new(Exception::AlarmLimitExceeded, message).into_status());
+        }
+        match invalid {
+            Some(error) => Err(error.into_status()),
+            None => Ok(Response::new(pb::PutMetricDataResponse {})),
+        }
+    }
+
+    async fn list_metrics(
+        &self,
+        request: Request<pb::ListMetricsRequest>,
+    ) -> Answer<pb::ListMetricsResponse> {
+        let answer = self.measured(request, |request, _, source, _| {
+            let page = samples::list(request, source)?;
+            Ok(pb::ListMetricsResponse { metrics: page.items, next_token: page.next_token })
+        });
+        answer.await
+    }
+
+    async fn get_metric_data(
+        &self,
+        request: Request<pb::GetMetricDataRequest>,
+    ) -> Answer<pb::GetMetricDataResponse> {
+        let permit = Arc::clone(&self.shared().metric_reads).acquire_owned().await;
+        let answer = self.measured(request, move |request, _, source, now| {
+            // Held until the evaluation ends, even if the client has left.
+            let _permit = permit;
+            read::figures(request, source, now)
+        });
+        answer.await
+    }
+
+    async fn get_metric_statistics(
+        &self,
+        request: Request<pb::GetMetricStatisticsRequest>,
+    ) -> Answer<pb::GetMetricStatisticsResponse> {
+        self.measured(request, |request, _, source, _| read::statistics(request, source)).await
+    }
+}
+
+fn point(region: &str, datum: Datum) -> peer::MetricPoint {
+    let Datum { metric, unit, point } = datum;
+    peer::MetricPoint {
+        region: region.to_owned(),
+        namespace: metric.namespace,
+        name: metric.name,
+        dimensions: metric.dimensions,
+        unit,
+        minute: u32::try_from(point.at.unix_ms().div_euclid(60_000)).unwrap_or(0),
+        count: point.stats.count,
+        sum: point.stats.sum,
+        min: point.stats.min,
+        max: point.stats.max,
+    }
+}
+
+impl Alarms for Handlers {
+    async fn put_metric_alarm(
+        &self,
+        request: Request<pb::PutMetricAlarmRequest>,
+    ) -> Answer<pb::PutMetricAlarmResponse> {
+        self.change(request, alarm::put, |(), _| Ok(pb::PutMetricAlarmResponse {})).await
+    }
+
+    async fn put_composite_alarm(
+        &self,
+        request: Request<pb::PutCompositeAlarmRequest>,
+    ) -> Answer<pb::PutCompositeAlarmResponse> {
+        self.change(request, alarm::put_composite, |(), _| Ok(pb::PutCompositeAlarmResponse {})).await
+    }
+
+    async fn describe_alarms(
+        &self,
+        request: Request<pb::DescribeAlarmsRequest>,
+    ) -> Answer<pb::DescribeAlarmsResponse> {
+        self.measured(request, describe::alarms).await
+    }
+
+    async fn describe_alarms_for_metric(
+        &self,
+        request: Request<pb::DescribeAlarmsForMetricRequest>,
+    ) -> Answer<pb::DescribeAlarmsForMetricResponse> {
+        let answer = self.measured(request, |request, view, source, now| {
+            let metric_alarms = describe::for_metric(request, view, source, now);
+            Ok(pb::DescribeAlarmsForMetricResponse { metric_alarms })
+        });
+        answer.await
+    }
+
+    async fn describe_alarm_history(
+        &self,
+        request: Request<pb::DescribeAlarmHistoryRequest>,
+    ) -> Answer<pb::DescribeAlarmHistoryResponse> {
+        let now = self.shared().now();
+        let answer = self.read(request, |request, view| {
+            let page = describe::history(request, view, now)?;
+            Ok(pb::DescribeAlarmHistoryResponse {
+                alarm_history_items: page.items,
+                next_token: page.next_token,
+            })
+        });
+        answer.await
+    }
+
+    async fn set_alarm_state(
+        &self,
+        request: Request<pb::SetAlarmStateRequest>,
+    ) -> Answer<pb::SetAlarmStateResponse> {
+        self.change(request, alarm::set_state, |(), _| Ok(pb::SetAlarmStateResponse {})).await
+    }
+
+    async fn delete_alarms(
+        &self,
+        request: Request<pb::DeleteAlarmsRequest>,
+    ) -> Answer<pb::DeleteAlarmsResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| alarm::delete(request, view);
+        self.decide(request, delete, |_| Ok(pb::DeleteAlarmsResponse {})).await
+    }
+
+    async fn enable_alarm_actions(
+        &self,
+        request: Request<pb::EnableAlarmActionsRequest>,
+    ) -> Answer<pb::EnableAlarmActionsResponse> {
+        let enable = |request: &pb::EnableAlarmActionsRequest, view: &_, _: &mut _| {
+            alarm::enable(&request.alarm_names, true, view)
+        };
+        self.decide(request, enable, |_| Ok(pb::EnableAlarmActionsResponse {})).await
+    }
+
+    async fn disable_alarm_actions(
+        &self,
+        request: Request<pb::DisableAlarmActionsRequest>,
+    ) -> Answer<pb::DisableAlarmActionsResponse> {
+        let disable = |request: &pb::DisableAlarmActionsRequest, view: &_, _: &mut _| {
+            alarm::enable(&request.alarm_names, false, view)
+        };
+        self.decide(request, disable, |_| Ok(pb::DisableAlarmActionsResponse {})).await
+    }
+
+    async fn put_alarm_mute_rule(
+        &self,
+        request: Request<pb::PutAlarmMuteRuleRequest>,
+    ) -> Answer<pb::PutAlarmMuteRuleResponse> {
+        self.change(request, mute::put, |(), _| Ok(pb::PutAlarmMuteRuleResponse {})).await
+    }
+
+    async fn get_alarm_mute_rule(
+        &self,
+        request: Request<pb::GetAlarmMuteRuleRequest>,
+    ) -> Answer<pb::GetAlarmMuteRuleResponse> {
+        let now = self.shared().now();
+        self.read(request, |request, view| mute::get(request.alarm_mute_rule_name(), view, now)).await
+    }
+
+    async fn delete_alarm_mute_rule(
+        &self,
+        request: Request<pb::DeleteAlarmMuteRuleRequest>,
+    ) -> Answer<pb::DeleteAlarmMuteRuleResponse> {
+        let delete = |request: &pb::DeleteAlarmMuteRuleRequest, view: &_, _: &mut _| {
+            Ok(((), mute::delete(request.alarm_mute_rule_name(), view)))
+        };
+        self.decide(request, delete, |_| Ok(pb::DeleteAlarmMuteRuleResponse {})).await
+    }
+
+    async fn list_alarm_mute_rules(
+        &self,
+        request: Request<pb::ListAlarmMuteRulesRequest>,
+    ) -> Answer<pb::ListAlarmMuteRulesResponse> {
+        let now = self.shared().now();
+        let answer = self.read(request, |request, view| {
+            let page = mute::list(request, view, now)?;
+            Ok(pb::ListAlarmMuteRulesResponse {
+                alarm_mute_rule_summaries: page.items,
+                next_token: page.next_token,
+            })
+        });
+        answer.await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
+            alarm::change_tags(request.resource_arn(), &request.tags, &[], view)
+        };
+        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
+            alarm::change_tags(request.resource_arn(), &[], &request.tag_keys, view)
+        };
+        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
+    }
+
+    async fn list_tags_for_resource(
+        &self,
+        request: Request<pb::ListTagsForResourceRequest>,
+    ) -> Answer<pb::ListTagsForResourceResponse> {
+        let answer = self.read(request, |request, view| {
+            Ok(pb::ListTagsForResourceResponse { tags: alarm::tags_of(request.resource_arn(), view)? })
+        });
+        answer.await
+    }
+}

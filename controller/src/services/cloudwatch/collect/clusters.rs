@@ -1,0 +1,89 @@
+//! The metrics that ECS has of all services and clusters. Source of names, dimensions and units: ECS developer guide, "Amazon ECS
+//! CloudWatch metrics".
+
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::ecs::cluster::Cluster;
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::ecs::service::Service;
+use berth_model::state::State;
+
+use super::points::{Points, metric};
+use super::usage::{Minute, Part, Tally, together};
+
+const ECS: &str = "AWS/ECS";
+
+/// What tasks reserve and use, by the name of its metric.
+const KINDS: [(&str, Part); 2] =
+    [("CPUUtilization", |tally| tally.cpu), ("MemoryUtilization", |tally| tally.memory)];
+
+// === impl Points ===
+
+impl Points {
+    pub(super) fn of_clusters(&mut self, view: &State, ended: &Minute) {
+        for cluster in view.clusters() {
+            for service in view.services_in(&cluster.name) {
+                self.of_service(service, &ended.of_service(&self.region, &service.key));
+            }
+            let tasks = ended.of_cluster(&self.region, &cluster.name);
+            let tasks: Vec<&Tally> = tasks.into_iter().map(|(_, tally)| tally).collect();
+            self.of_instances(view, cluster, &tasks);
+        }
+    }
+
+    fn of_service(&mut self, service: &Service, tasks: &[&Tally]) {
+        let dimensions = of_service(service);
+        for (utilization, share) in &KINDS {
+            let percents = tasks.iter().filter_map(|tally| share(tally).percent());
+            let stats = percents.map(|percent| Stats::of(percent, 1.0)).reduce(Stats::and);
+            // The mean of a service is that of all that its tasks reserve together.
+            if let Some((stats, percent)) = stats.zip(together(tasks, *share).percent()) {
+                let stats = Stats { sum: percent * stats.count, ..stats };
+                self.add(metric((ECS, &dimensions), utilization), "Percent", stats);
+            }
+        }
+    }
+
+    /// What tasks reserve and use of the instances of a cluster.
+    fn of_instances(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
+        let instances = || view.instances_in(&cluster.name).filter(|instance| instance.connected);
+        let sum = |part: fn(&ContainerInstance) -> u32| -> f64 {
+            instances().map(|instance| f64::from(part(instance))).sum()
+        };
+        let kinds = [
+            (
+                "CPUUtilization",
+                "CPUReservation",
+                together(tasks, |tally| tally.cpu).used,
+                sum(|instance| instance.held.cpu_units),
+                sum(|instance| instance.capacity.cpu_units),
+            ),
+            (
+                "MemoryUtilization",
+                "MemoryReservation",
+                together(tasks, |tally| tally.memory).used,
+                sum(|instance| instance.held.memory_mib),
+                sum(|instance| instance.capacity.memory_mib),
+            ),
+        ];
+        let own = of_cluster(cluster);
+        for (utilization, reservation, used, held, capacity) in kinds {
+            if capacity > 0.0 {
+                self.one((ECS, &own), utilization, "Percent", 100.0 * used / capacity);
+                self.one((ECS, &own), reservation, "Percent", 100.0 * held / capacity);
+            }
+        }
+        let gpus = sum(|instance| instance.capacity.gpus());
+        if gpus > 0.0 {
+            let held = sum(|instance| instance.held.gpus);
+            self.one((ECS, &own), "GPUReservation", "Percent", 100.0 * held / gpus);
+        }
+    }
+}
+
+pub(super) fn of_cluster(cluster: &Cluster) -> [(&'static str, String); 1] {
+    [("ClusterName", cluster.name.to_string())]
+}
+
+pub(super) fn of_service(service: &Service) -> [(&'static str, String); 2] {
+    [("ClusterName", service.key.cluster.to_string()), ("ServiceName", service.key.name.to_string())]
+}

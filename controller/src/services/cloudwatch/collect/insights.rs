@@ -1,0 +1,212 @@
+//! The metrics of Container Insights, of clusters that have it. Source of names, dimensions and units: CloudWatch user guide, "Amazon ECS
+//! Container Insights metrics"; "enhanced" adds those of single tasks, containers and instances.
+
+use std::collections::BTreeMap;
+
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::core::id::TaskId;
+use berth_model::ecs::cluster::Cluster;
+use berth_model::ecs::service::Service;
+use berth_model::ecs::task::DesiredStatus;
+use berth_model::state::State;
+use berth_proto::agent::v1::HostSample;
+use berth_proto::ecs::v1::{ClusterSetting, ClusterSettingName};
+
+use super::clusters::{of_cluster, of_service};
+use super::points::{Place, Points, metric};
+use super::usage::{FLOWS, Minute, Part, Tally, flow, together};
+use crate::store::metrics::key::TASK;
+
+const INSIGHTS: &str = "ECS/ContainerInsights";
+
+/// What tasks and containers reserve and use, and its unit: `CpuReserved`, `ContainerCpuUtilization`.
+const KINDS: [(&str, &str, Part); 2] =
+    [("Cpu", "None", |tally| tally.cpu), ("Memory", "Megabytes", |tally| tally.memory)];
+
+type OfHost = fn(&HostSample) -> f64;
+
+/// How full hosts are.
+const OF_HOSTS: [(&str, OfHost); 3] = [
+    ("instance_cpu_utilization", |host| host.cpu),
+    ("instance_memory_utilization", |host| host.memory),
+    ("instance_filesystem_utilization", |host| host.disk),
+];
+
+/// What has metrics of its own, by its value of a dimension.
+type By<'a> = BTreeMap<&'a str, Vec<&'a Tally>>;
+
+fn number(count: usize) -> f64 {
+    f64::from(u32::try_from(count).unwrap_or(u32::MAX))
+}
+
+/// Which Container Insights a cluster has: "enabled", "enhanced" or none.
+fn setting(cluster: &Cluster) -> &str {
+    let is_it = |setting: &&ClusterSetting| setting.name() == ClusterSettingName::ContainerInsights;
+    cluster.spec.settings.iter().find(is_it).map_or("", ClusterSetting::value)
+}
+
+fn containers<'a>(tasks: &[&'a Tally]) -> By<'a> {
+    let mut by = By::new();
+    for (name, container) in tasks.iter().flat_map(|task| &task.containers) {
+        by.entry(name).or_default().push(container);
+    }
+    by
+}
+
+// === impl Points ===
+
+impl Points {
+    pub(super) fn insights(&mut self, view: &State, ended: &Minute) {
+        for cluster in view.clusters() {
+            let is_enhanced = match setting(cluster) {
+                "enhanced" => true,
+                "enabled" => false,
+                _ => continue,
+            };
+            for service in view.services_in(&cluster.name) {
+                let tasks = ended.of_service(&self.region, &service.key);
+                self.insights_of_service(view, service, &tasks);
+                if is_enhanced {
+                    self.of_containers(&of_service(service), &tasks);
+                }
+            }
+            let tasks = ended.of_cluster(&self.region, &cluster.name);
+            self.insights_of_cluster(
+                view,
+                cluster,
+                &tasks.iter().map(|(_, tally)| *tally).collect::<Vec<_>>(),
+            );
+            self.of_hosts(view, cluster, ended, is_enhanced);
+            if is_enhanced {
+                tasks.into_iter().for_each(|(id, tally)| self.of_task(cluster, id, tally));
+            }
+        }
+    }
+
+    fn insights_of_service(&mut self, view: &State, service: &Service, tasks: &[&Tally]) {
+        let dimensions = of_service(service);
+        let place = (INSIGHTS, dimensions.as_slice());
+        self.consumption(place, "", tasks);
+        self.of_whole_tasks(place, tasks);
+        let wanted = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
+        let (running, others): (Vec<_>, Vec<_>) = wanted.partition(|task| task.is_running());
+        let pending = others.iter().filter(|task| task.desired == DesiredStatus::Running);
+        for (name, value) in [
+            ("RunningTaskCount", number(running.len())),
+            ("PendingTaskCount", number(pending.count())),
+            ("DesiredTaskCount", service.desired_count.into()),
+            ("DeploymentCount", number(service.deployments.len())),
+            ("TaskSetCount", number(service.task_sets.len())),
+        ] {
+            self.count(place, name, value);
+        }
+    }
+
+    fn insights_of_cluster(&mut self, view: &State, cluster: &Cluster, tasks: &[&Tally]) {
+        let own = of_cluster(cluster);
+        self.consumption((INSIGHTS, &own), "", tasks);
+        self.of_whole_tasks((INSIGHTS, &own), tasks);
+        let mut families = By::new();
+        for tally in tasks {
+            families.entry(&tally.family).or_default().push(tally);
+        }
+        for (family, tasks) in families {
+            let [cluster] = own.clone();
+            let dimensions = [cluster, ("TaskDefinitionFamily", family.to_owned())];
+            self.consumption((INSIGHTS, &dimensions), "", &tasks);
+            self.of_whole_tasks((INSIGHTS, &dimensions), &tasks);
+        }
+        let running = view.tasks_in(&cluster.name).filter(|task| task.is_running()).count();
+        for (name, count) in [
+            ("TaskCount", running),
+            ("ServiceCount", view.services_in(&cluster.name).count()),
+            ("ContainerInstanceCount", view.instances_in(&cluster.name).count()),
+        ] {
+            self.count((INSIGHTS, &own), name, number(count));
+        }
+    }
+
+    /// What tasks or containers together reserve, use and move. Their metrics begin with a word.
+    fn consumption(&mut self, place: Place<'_>, word: &str, tallies: &[&Tally]) {
+        if tallies.is_empty() {
+            return;
+        }
+        for (kind, unit, share) in &KINDS {
+            let all = together(tallies, *share);
+            self.one(place, &format!("{word}{kind}Utilized"), unit, all.used);
+            self.one(place, &format!("{word}{kind}Reserved"), unit, all.reserved);
+        }
+        for (at, name) in FLOWS.iter().enumerate() {
+            self.one(place, &format!("{word}{name}"), "Bytes/Second", flow(tallies, at));
+        }
+    }
+
+    /// What nobody asks of single containers.
+    fn of_whole_tasks(&mut self, place: Place<'_>, tasks: &[&Tally]) {
+        if !tasks.is_empty() {
+            self.count(place, "RestartCount", tasks.iter().map(|tally| f64::from(tally.restarts)).sum());
+        }
+        let disk = together(tasks, |tally| tally.disk);
+        if disk.reserved > 0.0 {
+            let gigabytes = |mib: f64| mib / 1_024.0;
+            self.one(place, "EphemeralStorageReserved", "Gigabytes", gigabytes(disk.reserved));
+            self.one(place, "EphemeralStorageUtilized", "Gigabytes", gigabytes(disk.used));
+        }
+    }
+
+    /// The containers of a service, of all its tasks together.
+    fn of_containers(&mut self, service: &[(&'static str, String)], tasks: &[&Tally]) {
+        for (name, containers) in containers(tasks) {
+            let dimensions = [service, &[("ContainerName", name.to_owned())]].concat();
+            self.consumption((INSIGHTS, &dimensions), "Container", &containers);
+            self.utilization((INSIGHTS, &dimensions), "Container", &containers);
+        }
+    }
+
+    /// One task, and each of its containers.
+    fn of_task(&mut self, cluster: &Cluster, id: TaskId, tally: &Tally) {
+        let family = ("TaskDefinitionFamily", tally.family.clone());
+        let own = [of_cluster(cluster).as_slice(), &[family, (TASK, id.to_string())]].concat();
+        self.utilization((INSIGHTS, &own), "Task", &[tally]);
+        for (name, containers) in containers(&[tally]) {
+            let dimensions = [own.as_slice(), &[("ContainerName", name.to_owned())]].concat();
+            self.utilization((INSIGHTS, &dimensions), "Container", &containers);
+        }
+    }
+
+    fn utilization(&mut self, place: Place<'_>, word: &str, tallies: &[&Tally]) {
+        for (kind, _, share) in &KINDS {
+            if let Some(percent) = together(tallies, *share).percent() {
+                self.one(place, &format!("{word}{kind}Utilization"), "Percent", percent);
+            }
+        }
+    }
+
+    /// How full the hosts of a cluster are, and each of them.
+    fn of_hosts(&mut self, view: &State, cluster: &Cluster, ended: &Minute, is_enhanced: bool) {
+        let own = of_cluster(cluster);
+        let mut all: BTreeMap<&str, (&str, Stats)> = BTreeMap::new();
+        for instance in view.instances_in(&cluster.name).filter(|instance| instance.connected) {
+            let running = view.tasks_on(instance.id).filter(|task| task.is_running()).count();
+            let used = ended
+                .of_host(instance.id)
+                .into_iter()
+                .flat_map(|host| OF_HOSTS.iter().map(|(name, part)| (*name, "Percent", part(host))));
+            let ec2 = instance.spec.ec2_instance_id.clone().map(|id| ("InstanceId", id));
+            let id = ("ContainerInstanceId", instance.id.to_string());
+            let dimensions: Vec<_> = own.iter().cloned().chain([id]).chain(ec2).collect();
+            for (name, unit, value) in
+                used.chain([("instance_number_of_running_tasks", "Count", number(running))])
+            {
+                let stats = Stats::of(value, 1.0);
+                all.entry(name).and_modify(|(_, all)| *all = all.and(stats)).or_insert((unit, stats));
+                if is_enhanced {
+                    self.one((INSIGHTS, &dimensions), name, unit, value);
+                }
+            }
+        }
+        for (name, (unit, stats)) in all {
+            self.add(metric((INSIGHTS, &own), name), unit, stats);
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The metrics of load balancers, of what proxies have counted since they began.
+//!
+//! Source of names and dimensions: ELB user guide, "CloudWatch metrics for your Application Load Balancer", and the same for network ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_model::cloudwatch::histogram::Spread;
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::elbv2::LoadBalancer;
+use berth_model::state::State;
+use berth_proto::traffic::v1 as traffic;
+use traffic::TargetHealth;
+
+use super::points::{Place, Points, metric};
+use crate::store::metrics::key::bucket_unit;
+
+const APPLICATION: &str = "AWS/ApplicationELB";
+const NETWORK: &str = "AWS/NetworkELB";
+
+/// What each proxy had counted a minute ago, by its id and an ARN.
+#[derive(Default)]
+pub(super) struct Counted {
+    /// Who was heard. What is new at one of them began at zero.
+    proxies: BTreeSet<String>,
+    groups: BTreeMap<(String, String), traffic::TargetGroupReport>,
+    faults: BTreeMap<(String, String), BTreeMap<u32, u64>>,
+}
+
+/// What became of requests in a minute.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Answers {
+    pub(super) requests: u64,
+    /// By the first digit of the status, less one.
+    statuses: [u64; 5],
+    unreachable: u64,
+    latencies: Spread,
+    latency_us: u64,
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts of a minute")]
+pub(super) const fn number(count: u64) -> f64 {
+    count as f64
+}
+
+// === impl Counted ===
+
+impl Counted {
+    /// The metrics of a region.
+    pub(super) fn tell(&mut self, points: &mut Points, view: &State, reports: &[traffic::Report]) {
+        let here: Vec<_> = reports.iter().filter(|report| report.region == view.scope().region).collect();
+        let mut balancers: BTreeMap<String, (&LoadBalancer, Answers)> = BTreeMap::new();
+        for balancer in view.elb().balancers() {
+            balancers.insert(balancer.arn(view.scope()), (balancer, Answers::default()));
+        }
+        for group in view.elb().groups() {
+            let arn = group.arn(view.scope());
+            let answers = self.all_since(&here, &arn);
+            let (well, ill) = health(&arn, &here);
+            let name = arn.split_once(":targetgroup/").map_or("", |(_, own)| own);
+            let group = ("TargetGroup", format!("targetgroup/{name}"));
+            let mut places = vec![(APPLICATION, vec![group.clone()])];
+            for user in view.elb().users(&arn) {
+                let user = user.arn(view.scope());
+                let Some((balancer, all)) = balancers.get_mut(&user) else { continue };
+                *all = std::mem::take(all).and(answers.clone());
+                let namespace = if balancer.is_network() { NETWORK } else { APPLICATION };
+                places.push((namespace, vec![group.clone(), named(&user)]));
+            }
+            for (namespace, dimensions) in places {
+                let place = (namespace, dimensions.as_slice());
+                points.count(place, "HealthyHostCount", well);
+                points.count(place, "UnHealthyHostCount", ill);
+                if namespace == APPLICATION {
+                    points.count(place, "RequestCountPerTarget", number(answers.requests) / well.max(1.0));
+                    points.answers(place, &answers);
+                }
+            }
+        }
+        for (arn, (balancer, answers)) in &balancers {
+            let dimensions = [named(arn)];
+            if balancer.is_network() {
+                points.count((NETWORK, &dimensions), "NewFlowCount", number(answers.requests));
+                continue;
+            }
+            let place = (APPLICATION, dimensions.as_slice());
+            points.answers(place, answers);
+            let mut classes: BTreeMap<String, u64> = BTreeMap::new();
+            for report in &here {
+                for (status, count) in self.faults_since(report, arn) {
+                    *classes.entry(format!("HTTPCode_ELB_{}XX_Count", status / 100)).or_default() += count;
+                    if matches!(status, 500 | 502..=504) {
+                        *classes.entry(format!("HTTPCode_ELB_{status}_Count")).or_default() += count;
+                    }
+                }
+            }
+            classes.retain(|_, count| *count > 0);
+            classes.iter().for_each(|(name, count)| points.count(place, name, number(*count)));
+        }
+        self.tell_connected(points, view, &here);
+    }
+
+    /// Those that are heard for the first time count from now on: nobody knows when they had what they have.
+    pub(super) fn meet(&mut self, reports: &[traffic::Report]) {
+        for report in reports {
+            if !self.proxies.insert(report.proxy_id.clone()) {
+                continue;
+            }
+            for told in &report.target_groups {
+                self.groups
+                    .entry((report.proxy_id.clone(), told.arn.clone()))
+                    .or_insert_with(|| told.clone());
+            }
+            for told in &report.load_balancers {
+                let key = (report.proxy_id.clone(), told.arn.clone());
+                self.faults.entry(key).or_insert_with(|| faults(told));
+            }
+        }
+    }
+
+    /// Who is not there any more is forgotten.
+    pub(super) fn retain(&mut self, reports: &[traffic::Report]) {
+        let is_there = |proxy: &str| reports.iter().any(|report| report.proxy_id == proxy);
+        self.proxies.retain(|proxy| is_there(proxy));
+        self.groups.retain(|(proxy, _), _| is_there(proxy));
+        self.faults.retain(|(proxy, _), _| is_there(proxy));
+    }
+
+    /// What became of the requests of a group since the last time.
+    pub(super) fn all_since(&mut self, reports: &[&traffic::Report], arn: &str) -> Answers {
+        let answers = reports.iter().map(|report| self.since(report, arn));
+        answers.reduce(Answers::and).unwrap_or_default()
+    }
+
+    /// What a proxy has counted of a group since the last time.
+    fn since(&mut self, report: &traffic::Report, arn: &str) -> Answers {
+        let Some(now) = report.target_groups.iter().find(|told| told.arn == arn) else {
+            return Answers::default();
+        };
+        let before = self.groups.insert((report.proxy_id.clone(), arn.to_owned()), now.clone());
+        let before = before.or_else(|| self.proxies.contains(&report.proxy_id).then(Default::default));
+        before.map(|before| Answers::between(&before, now)).unwrap_or_default()
+    }
+
+    fn faults_since(&mut self, report: &traffic::Report, arn: &str) -> BTreeMap<u32, u64> {
+        let Some(now) = report.load_balancers.iter().find(|told| told.arn == arn) else {
+            return BTreeMap::new();
+        };
+        let now = faults(now);
+        let before = self.faults.insert((report.proxy_id.clone(), arn.to_owned()), now.clone());
+        let before = before.or_else(|| self.proxies.contains(&report.proxy_id).then(BTreeMap::new));
+        let Some(before) = before else { return BTreeMap::new() };
+        let since = |(status, count): (u32, u64)| {
+            (status, count.saturating_sub(before.get(&status).copied().unwrap_or_default()))
+        };
+        now.into_iter().map(since).collect()
+    }
+}
+
+fn faults(told: &traffic::LoadBalancerReport) -> BTreeMap<u32, u64> {
+    told.faults.iter().map(|(status, count)| (*status, *count)).collect()
+}
+
+/// A load balancer as a dimension.
+fn named(arn: &str) -> (&'static str, String) {
+    ("LoadBalancer", arn.split_once("loadbalancer/").map_or("", |(_, own)| own).to_owned())
+}
+
+/// How many targets of a group some proxy finds healthy, and how many none does.
+pub(super) fn health(arn: &str, reports: &[&traffic::Report]) -> (f64, f64) {
+    let targets = reports.iter().flat_map(|report| &report.targets);
+    let targets = || targets.clone().filter(|target| target.target_group == arn);
+    let of = |is_it: fn(TargetHealth) -> bool| -> BTreeSet<&str> {
+        targets().filter(|target| is_it(target.health())).map(|target| target.address.as_str()).collect()
+    };
+    let well = of(|health| health == TargetHealth::Healthy);
+    let ill = of(|health| health == TargetHealth::Unhealthy).difference(&well).count();
+    let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    (count(well.len()), count(ill))
+}
+
+// === impl Answers ===
+
+impl Answers {
+    fn between(before: &traffic::TargetGroupReport, now: &traffic::TargetGroupReport) -> Self {
+        let since = |now: &[u64], before: &[u64], at: usize| {
+            let count = |counts: &[u64]| counts.get(at).copied().unwrap_or_default();
+            count(now).saturating_sub(count(before))
+        };
+        let latencies = (0..now.latencies.len())
+            .map(|bucket| (bucket, number(since(&now.latencies, &before.latencies, bucket))))
+            .filter(|(_, count)| *count > 0.0);
+        Self {
+            requests: now.requests.saturating_sub(before.requests),
+            statuses: std::array::from_fn(|at| since(&now.answers, &before.answers, at)),
+            unreachable: now.unreachable.saturating_sub(before.unreachable),
+            latencies: Spread(latencies.collect()),
+            latency_us: now.latency_us.saturating_sub(before.latency_us),
+        }
+    }
+
+    pub(super) fn and(mut self, other: Self) -> Self {
+        self.latencies.add(&other.latencies);
+        Self {
+            requests: self.requests + other.requests,
+            statuses: std::array::from_fn(|at| self.statuses[at] + other.statuses[at]),
+            unreachable: self.unreachable + other.unreachable,
+            latencies: self.latencies,
+            latency_us: self.latency_us + other.latency_us,
+        }
+    }
+
+    /// How long targets took to begin to answer, in seconds.
+    pub(super) fn times(&self) -> Stats {
+        self.latencies.stats(number(self.latency_us) / 1e6)
+    }
+}
+
+// === impl Points ===
+
+impl Points {
+    /// What there was none of is not told, as ELB has it, but for requests.
+    fn answers(&mut self, place: Place<'_>, answers: &Answers) {
+        self.count(place, "RequestCount", number(answers.requests));
+        self.statuses(place, answers);
+        if answers.latencies != Spread::default() {
+            let time = metric(place, "TargetResponseTime");
+            self.add(time.clone(), "Seconds", answers.times());
+            for (bucket, count) in &answers.latencies.0 {
+                self.add(time.clone(), &bucket_unit(*bucket), Stats::of(*count, 1.0));
+            }
+        }
+    }
+
+    pub(super) fn statuses(&mut self, place: Place<'_>, answers: &Answers) {
+        for (digit, count) in (1..).zip(answers.statuses).filter(|(_, count)| *count > 0) {
+            self.count(place, &format!("HTTPCode_Target_{digit}XX_Count"), number(count));
+        }
+        if answers.unreachable > 0 {
+            self.count(place, "TargetConnectionErrorCount", number(answers.unreachable));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_new_since_the_last_minute_counts_and_a_proxy_that_began_again_does_not_take_away() {
+        let told = |requests, answers: [u64; 5], latencies: &[u64]| traffic::TargetGroupReport {
+            requests,
+            answers: answers.to_vec(),
+            latencies: latencies.to_vec(),
+            latency_us: requests * 1_000,
+            ..traffic::TargetGroupReport::default()
+        };
+        let (first, second) = (told(5, [0, 4, 0, 0, 1], &[0, 5]), told(9, [0, 6, 0, 0, 3], &[0, 5, 4]));
+        let answers = Answers::between(&first, &second);
+        assert_eq!((answers.requests, answers.statuses), (4, [0, 2, 0, 0, 2]));
+        assert_eq!(answers.latencies, Spread(BTreeMap::from([(2, 4.0)])));
+        assert_eq!(Answers::between(&second, &first).requests, 0);
+        assert_eq!(answers.clone().and(answers).latency_us, 8_000);
+    }
+}

@@ -1,0 +1,78 @@
+//! The metrics of ports that are reached by name, of what proxies have counted.
+//!
+//! Source of names and dimensions: ECS developer guide, "Amazon ECS CloudWatch metrics", those of Service Connect. There a client's proxy tells of
+//! its targets, and the one of a target of its clients. Here one proxy is both.
+
+use std::collections::BTreeMap;
+
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::servicediscovery::view::connect::{discovery_name, endpoints};
+use berth_model::state::State;
+use berth_proto::traffic::v1 as traffic;
+
+use super::load_balancers::{Answers, Counted, health, number};
+use super::points::{Points, metric};
+
+const ECS: &str = "AWS/ECS";
+
+/// What is known by a name, whichever services have it.
+#[derive(Default)]
+struct Named {
+    answers: Answers,
+    connections: u64,
+    targets: f64,
+}
+
+// === impl Counted ===
+
+impl Counted {
+    pub(super) fn tell_connected(&mut self, points: &mut Points, view: &State, here: &[&traffic::Report]) {
+        let mut names: BTreeMap<&str, Named> = BTreeMap::new();
+        for endpoint in endpoints(view) {
+            let (name, group) = (discovery_name(endpoint.given), endpoint.group());
+            let answers = self.all_since(here, &group);
+            let own = [
+                ("DiscoveryName", name.to_owned()),
+                ("ServiceName", endpoint.service.key.name.to_string()),
+                ("ClusterName", endpoint.service.key.cluster.to_string()),
+            ];
+            let known = names.entry(name).or_default();
+            if endpoint.speaks_http(view) {
+                points.count((ECS, &own), "RequestCount", number(answers.requests));
+                known.answers = std::mem::take(&mut known.answers).and(answers);
+            } else {
+                points.count((ECS, &own), "NewConnectionCount", number(answers.requests));
+                known.connections += answers.requests;
+            }
+            known.targets += health(&group, here).0;
+        }
+        for (name, known) in names {
+            points.of_name(name, &known);
+        }
+    }
+}
+
+// === impl Points ===
+
+impl Points {
+    fn of_name(&mut self, name: &str, known: &Named) {
+        let own = [("DiscoveryName", name.to_owned())];
+        if known.connections > 0 {
+            self.count((ECS, &own), "NewConnectionCount", number(known.connections));
+        }
+        if known.answers.requests == 0 {
+            return;
+        }
+        let requests = number(known.answers.requests);
+        self.count((ECS, &own), "RequestCount", requests);
+        let targets = [("TargetDiscoveryName", name.to_owned())];
+        let place = (ECS, targets.as_slice());
+        self.count(place, "RequestCountPerTarget", requests / known.targets.max(1.0));
+        self.statuses(place, &known.answers);
+        let Stats { count, sum, min, max } = known.answers.times();
+        if count > 0.0 {
+            let stats = Stats { count, sum: 1e3 * sum, min: 1e3 * min, max: 1e3 * max };
+            self.add(metric(place, "TargetResponseTime"), "Milliseconds", stats);
+        }
+    }
+}

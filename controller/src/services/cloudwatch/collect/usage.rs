@@ -1,0 +1,189 @@
+//! What tasks and hosts use in a minute that is being looked at.
+
+use std::collections::BTreeMap;
+
+use berth_model::application_autoscaling::sample::Use;
+use berth_model::core::id::{InstanceId, ServiceKey, ServiceName, TaskId};
+use berth_model::ecs::task::Task;
+use berth_model::ecs::task_definition::{ContainerFacts, Facts};
+use berth_model::state::State;
+use berth_proto::agent::v1::{ContainerSample, HostSample, TaskSample, UsageSample};
+
+use crate::samples::{Samples, reserved_as, whole};
+
+/// What tasks move, in bytes a second.
+pub(super) const FLOWS: [&str; 4] =
+    ["NetworkRxBytes", "NetworkTxBytes", "StorageReadBytes", "StorageWriteBytes"];
+
+/// A minute that is being looked at.
+#[derive(Default)]
+pub(super) struct Minute {
+    pub(super) number: u32,
+    /// By region. Tasks that no service wants are of one without a name.
+    services: BTreeMap<(String, ServiceKey), BTreeMap<TaskId, Tally>>,
+    hosts: BTreeMap<InstanceId, HostSample>,
+    /// How often containers had been started again when this minute began, or when they were seen first.
+    restarts: Restarts,
+}
+
+type Restarts = BTreeMap<(TaskId, String), u32>;
+
+/// What a task or a container reserves, uses and moves, over several looks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) family: String,
+    looks: f64,
+    pub(super) cpu: Share,
+    pub(super) memory: Share,
+    /// Of ephemeral storage, in MiB.
+    pub(super) disk: Share,
+    flows: [f64; FLOWS.len()],
+    /// How often its containers were started again in this minute.
+    pub(super) restarts: u32,
+    /// The same since it exists.
+    all_restarts: u32,
+    pub(super) containers: BTreeMap<String, Tally>,
+}
+
+/// Over several looks.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Share {
+    pub(super) reserved: f64,
+    pub(super) used: f64,
+}
+
+/// One of the shares of a tally.
+pub(super) type Part = fn(&Tally) -> Share;
+
+/// What several tasks reserve and use at a time.
+pub(super) fn together(tasks: &[&Tally], share: Part) -> Share {
+    tasks.iter().fold(Share::default(), |all, tally| {
+        let own = share(tally);
+        Share { reserved: all.reserved + own.reserved / tally.looks, used: all.used + own.used / tally.looks }
+    })
+}
+
+/// What several tasks move, in bytes a second, one of [`FLOWS`].
+pub(super) fn flow(tasks: &[&Tally], at: usize) -> f64 {
+    tasks.iter().map(|tally| tally.flows[at] / tally.looks).sum()
+}
+
+// === impl Minute ===
+
+impl Minute {
+    /// The one after this.
+    pub(super) fn next(&self, number: u32) -> Self {
+        let containers = self.services.values().flatten().flat_map(|(id, tally)| {
+            tally.containers.iter().map(|(name, container)| ((*id, name.clone()), container.all_restarts))
+        });
+        Self { number, restarts: containers.collect(), ..Self::default() }
+    }
+
+    pub(super) fn look(&mut self, view: &State, samples: &Samples) {
+        for task in view.tasks().filter(|task| task.is_running()) {
+            let Some(sample) = samples.latest(task.id) else { continue };
+            let none = || ServiceKey { cluster: task.cluster.clone(), name: ServiceName::new("") };
+            let key = (view.scope().region.clone(), task.service().unwrap_or_else(none));
+            let tally = self.services.entry(key).or_default().entry(task.id).or_default();
+            let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
+            tally.add_task(task, facts, &sample, &mut self.restarts);
+        }
+        self.hosts.extend(samples.hosts());
+    }
+
+    /// What the tasks of a service used.
+    pub(super) fn of_service(&self, region: &str, key: &ServiceKey) -> Vec<&Tally> {
+        let tasks = self.services.get(&(region.to_owned(), key.clone()));
+        tasks.into_iter().flat_map(BTreeMap::values).collect()
+    }
+
+    /// What the tasks of a cluster used.
+    pub(super) fn of_cluster(
+        &self,
+        region: &str,
+        cluster: &berth_model::core::id::ClusterName,
+    ) -> Vec<(TaskId, &Tally)> {
+        let here = self.services.iter().filter(|((of, key), _)| of == region && key.cluster == *cluster);
+        here.flat_map(|(_, tasks)| tasks.iter().map(|(id, tally)| (*id, tally))).collect()
+    }
+
+    /// How full a host was, if anybody said it.
+    pub(super) fn of_host(&self, instance: InstanceId) -> Option<&HostSample> {
+        self.hosts.get(&instance)
+    }
+}
+
+// === impl Tally ===
+
+impl Tally {
+    fn add_task(&mut self, task: &Task, facts: Option<&Facts>, sample: &TaskSample, restarts: &mut Restarts) {
+        if self.family.is_empty() {
+            self.family = task.definition.family.to_string();
+        }
+        self.add((task.held.cpu_units, task.held.memory_mib), &whole(sample));
+        if let Some(bytes) = sample.disk_bytes {
+            // It is seldom looked at: the newest counts for all of them.
+            let latest = |mib: f64| mib * self.looks;
+            self.disk = Share { reserved: latest(task.held.disk_mib.into()), used: latest(mib(bytes)) };
+        }
+        for ContainerSample { name, used, restart_count } in &sample.containers {
+            let Some(used) = used else { continue };
+            let own =
+                facts.and_then(|facts| facts.containers.iter().find(|container| container.name == *name));
+            let reserved = |part: fn(&ContainerFacts) -> u32, all: u32| {
+                // Who reserves nothing has what the task has.
+                own.map(part).filter(|reserved| *reserved > 0).unwrap_or(all)
+            };
+            let container = self.containers.entry(name.clone()).or_default();
+            let reserved = (
+                reserved(|own| own.cpu_units, task.held.cpu_units),
+                reserved(|own| own.memory_mib, task.held.memory_mib),
+            );
+            container.add(reserved, used);
+            let before = *restarts.entry((task.id, name.clone())).or_insert(*restart_count);
+            container.restarts = restart_count.saturating_sub(before);
+            container.all_restarts = *restart_count;
+        }
+        self.restarts = self.containers.values().map(|container| container.restarts).sum();
+    }
+
+    fn add(&mut self, (cpu, memory): (u32, u32), sample: &UsageSample) {
+        let Use { cpu_units, memory_mib } = reserved_as(sample);
+        self.looks += 1.0;
+        self.cpu.add(cpu, cpu_units);
+        self.memory.add(memory, memory_mib);
+        let moved = [
+            sample.network_received_bytes,
+            sample.network_sent_bytes,
+            sample.block_read_bytes,
+            sample.block_written_bytes,
+        ];
+        let seconds = f64::from(sample.period_ms.max(1)) / 1_000.0;
+        for (flow, bytes) in self.flows.iter_mut().zip(moved) {
+            *flow += number(bytes) / seconds;
+        }
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "nobody moves or holds 2⁵³ bytes")]
+fn number(bytes: u64) -> f64 {
+    bytes as f64
+}
+
+fn mib(bytes: u64) -> f64 {
+    number(bytes) / f64::from(1 << 20)
+}
+
+// === impl Share ===
+
+impl Share {
+    fn add(&mut self, reserved: u32, used: f64) {
+        self.reserved += f64::from(reserved);
+        self.used += used;
+    }
+
+    /// None where nothing is reserved.
+    pub(super) fn percent(self) -> Option<f64> {
+        (self.reserved > 0.0).then(|| 100.0 * self.used / self.reserved)
+    }
+}

@@ -1,0 +1,212 @@
+//! Deployments as CodeDeploy has them: the handlers.
+
+use berth_model::codedeploy::validate::{self, deployment};
+use berth_model::core::error::{ApiError, Exception};
+use berth_proto::codedeploy::v1 as pb;
+use pb::deployment_groups_server::DeploymentGroups;
+use pb::deployments_server::Deployments;
+use tonic::Request;
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+use crate::document;
+use crate::limits::APP_SPEC_BYTES;
+
+impl DeploymentGroups for Handlers {
+    async fn create_application(
+        &self,
+        request: Request<pb::CreateApplicationRequest>,
+    ) -> Answer<pb::CreateApplicationResponse> {
+        let answer = |id, _: &_| Ok(pb::CreateApplicationResponse { application_id: Some(id) });
+        self.change(request, validate::create, answer).await
+    }
+
+    async fn get_application(
+        &self,
+        request: Request<pb::GetApplicationRequest>,
+    ) -> Answer<pb::GetApplicationResponse> {
+        let answer = self.read(request, |request, view| {
+            let found = validate::application(request.application_name(), view)?;
+            Ok(pb::GetApplicationResponse { application: Some(validate::shown(found)) })
+        });
+        answer.await
+    }
+
+    async fn list_applications(
+        &self,
+        request: Request<pb::ListApplicationsRequest>,
+    ) -> Answer<pb::ListApplicationsResponse> {
+        let answer = self.read(request, |_, view| {
+            let applications = view.codedeploy().applications().map(|one| one.name.clone()).collect();
+            Ok(pb::ListApplicationsResponse { applications, next_token: None })
+        });
+        answer.await
+    }
+
+    async fn delete_application(
+        &self,
+        request: Request<pb::DeleteApplicationRequest>,
+    ) -> Answer<pb::DeleteApplicationResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
+        self.decide(request, delete, |_| Ok(pb::DeleteApplicationResponse {})).await
+    }
+
+    async fn create_deployment_group(
+        &self,
+        request: Request<pb::CreateDeploymentGroupRequest>,
+    ) -> Answer<pb::CreateDeploymentGroupResponse> {
+        let answer = |id, _: &_| Ok(pb::CreateDeploymentGroupResponse { deployment_group_id: Some(id) });
+        self.change(request, validate::create_group, answer).await
+    }
+
+    async fn get_deployment_group(
+        &self,
+        request: Request<pb::GetDeploymentGroupRequest>,
+    ) -> Answer<pb::GetDeploymentGroupResponse> {
+        let answer = self.read(request, |request, view| {
+            let found = validate::group(request.application_name(), request.deployment_group_name(), view)?;
+            let shown = found.spec.to_owned_message();
+            Ok(pb::GetDeploymentGroupResponse { deployment_group_info: Some(shown) })
+        });
+        answer.await
+    }
+
+    async fn update_deployment_group(
+        &self,
+        request: Request<pb::UpdateDeploymentGroupRequest>,
+    ) -> Answer<pb::UpdateDeploymentGroupResponse> {
+        let update = |request: &_, view: &_, _: &mut _| validate::update_group(request, view);
+        self.change(request, update, |(), _| Ok(pb::UpdateDeploymentGroupResponse {})).await
+    }
+
+    async fn delete_deployment_group(
+        &self,
+        request: Request<pb::DeleteDeploymentGroupRequest>,
+    ) -> Answer<pb::DeleteDeploymentGroupResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete_group(request, view);
+        self.decide(request, delete, |_| Ok(pb::DeleteDeploymentGroupResponse {})).await
+    }
+
+    async fn list_deployment_groups(
+        &self,
+        request: Request<pb::ListDeploymentGroupsRequest>,
+    ) -> Answer<pb::ListDeploymentGroupsResponse> {
+        let answer = self.read(request, |request, view| {
+            let found = validate::application(request.application_name(), view)?;
+            Ok(pb::ListDeploymentGroupsResponse {
+                application_name: Some(found.name.clone()),
+                deployment_groups: found.groups.keys().cloned().collect(),
+                next_token: None,
+            })
+        });
+        answer.await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        let tag = |request: &pb::TagResourceRequest, view: &_, _: &mut _| {
+            validate::change_tags(request.resource_arn(), &request.tags, &[], view)
+        };
+        self.change(request, tag, |(), _| Ok(pb::TagResourceResponse {})).await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        let untag = |request: &pb::UntagResourceRequest, view: &_, _: &mut _| {
+            validate::change_tags(request.resource_arn(), &[], &request.tag_keys, view)
+        };
+        self.change(request, untag, |(), _| Ok(pb::UntagResourceResponse {})).await
+    }
+
+    async fn list_tags_for_resource(
+        &self,
+        request: Request<pb::ListTagsForResourceRequest>,
+    ) -> Answer<pb::ListTagsForResourceResponse> {
+        let answer = self.read(request, |request, view| {
+            let tags = validate::tags_of(request.resource_arn(), view)?;
+            Ok(pb::ListTagsForResourceResponse { tags, next_token: None })
+        });
+        answer.await
+    }
+}
+
+impl Deployments for Handlers {
+    async fn create_deployment(
+        &self,
+        mut request: Request<pb::CreateDeploymentRequest>,
+    ) -> Answer<pb::CreateDeploymentResponse> {
+        if let Some(revision) = &mut request.get_mut().revision {
+            let contents = [&mut revision.app_spec_content, &mut revision.string];
+            contents
+                .into_iter()
+                .flatten()
+                .filter_map(|given| given.content.as_mut())
+                .try_for_each(as_json)
+                .map_err(Error::from)?;
+        }
+        let answer = |id, _: &_| Ok(pb::CreateDeploymentResponse { deployment_id: Some(id) });
+        self.change(request, deployment::create, answer).await
+    }
+
+    async fn get_deployment(
+        &self,
+        request: Request<pb::GetDeploymentRequest>,
+    ) -> Answer<pb::GetDeploymentResponse> {
+        let answer = self.read(request, |request, view| {
+            let shown = deployment::get(request.deployment_id(), view)?;
+            Ok(pb::GetDeploymentResponse { deployment_info: Some(shown) })
+        });
+        answer.await
+    }
+
+    async fn list_deployments(
+        &self,
+        request: Request<pb::ListDeploymentsRequest>,
+    ) -> Answer<pb::ListDeploymentsResponse> {
+        let answer = self.read(request, |request, view| {
+            Ok(pb::ListDeploymentsResponse { deployments: deployment::list(request, view), next_token: None })
+        });
+        answer.await
+    }
+
+    async fn stop_deployment(
+        &self,
+        request: Request<pb::StopDeploymentRequest>,
+    ) -> Answer<pb::StopDeploymentResponse> {
+        let stop = |request: &_, view: &_, _: &mut _| deployment::stop(request, view);
+        let answer = |(), _: &_| {
+            let status_message = Some("The deployment is being stopped".to_owned());
+            Ok(pb::StopDeploymentResponse { status: Some("Pending".to_owned()), status_message })
+        };
+        self.change(request, stop, answer).await
+    }
+
+    async fn continue_deployment(
+        &self,
+        request: Request<pb::ContinueDeploymentRequest>,
+    ) -> Answer<pb::ContinueDeploymentResponse> {
+        let go_on = |request: &_, view: &_, _: &mut _| deployment::go_on(request, view);
+        self.change(request, go_on, |(), _| Ok(pb::ContinueDeploymentResponse {})).await
+    }
+}
+
+/// Converts an AppSpec file from YAML to JSON. Both forms are limited in size, because aliases expand.
+fn as_json(text: &mut String) -> Result<(), ApiError> {
+    let invalid = |cause: String| {
+        ApiError::new(Exception::InvalidRevision, format!("The AppSpec file is not valid: {cause}."))
+    };
+    if text.len() <= APP_SPEC_BYTES && document::json(text.as_bytes()).is_err() {
+        let document = document::yaml(text).map_err(|error| invalid(error.to_string()))?;
+        if document.is_object() {
+            *text = document.to_string();
+        }
+    }
+    if text.len() > APP_SPEC_BYTES {
+        return Err(invalid(format!("it has more than {APP_SPEC_BYTES} bytes")));
+    }
+    Ok(())
+}

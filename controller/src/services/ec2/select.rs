@@ -1,0 +1,399 @@
+//! What of a list was asked for: by id, by filters, and page by page.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::pattern::is_like;
+use berth_proto::ec2::v1 as pb;
+
+/// Source: EC2 API, `Filter.Values`.
+const VALUES: usize = 200;
+/// Of one value. Matching a pattern takes its length times that of the text.
+const VALUE_BYTES: usize = 1_024;
+const PAGE: i32 = 1_000;
+
+/// What a request says of it.
+#[derive(Default)]
+pub(super) struct Asked<'a> {
+    pub(super) ids: &'a [String],
+    pub(super) filters: &'a [pb::Filter],
+    pub(super) max_results: Option<i32>,
+    pub(super) next_token: Option<&'a str>,
+}
+
+/// Something that is listed.
+pub(super) trait Listed: Default {
+    /// How it is refused that there is none of an id.
+    const MISSING: (Exception, &'static str);
+
+    fn id(&self) -> &str;
+
+    /// By what it stands in a list: pages go on behind it.
+    fn place(&self) -> Cow<'_, str> {
+        Cow::Borrowed(self.id())
+    }
+
+    /// What filters by tags look at.
+    fn tags(&self) -> &[pb::Tag] {
+        &[]
+    }
+
+    /// The values that a filter compares; `None` when there is no such filter.
+    fn values(&self, filter: &str) -> Option<Vec<&str>>;
+}
+
+/// Those that were asked for, by id, and where to go on.
+pub(super) fn select<T: Listed>(
+    mut all: Vec<T>,
+    asked: &Asked<'_>,
+) -> Result<(Vec<T>, Option<String>), ApiError> {
+    let there: BTreeSet<&str> = all.iter().map(T::id).collect();
+    if let Some(missing) = asked.ids.iter().find(|id| !there.contains(id.as_str())) {
+        let (exception, what) = T::MISSING;
+        return Err(ApiError::new(exception, format!("The {what} '{missing}' does not exist")));
+    }
+    for filter in asked.filters {
+        check::<T>(filter)?;
+    }
+    let wanted: BTreeSet<&str> = asked.ids.iter().map(String::as_str).collect();
+    all.retain(|one| {
+        (wanted.is_empty() || wanted.contains(one.id()))
+            && asked.filters.iter().all(|filter| holds(one, filter))
+    });
+    all.sort_by(|one, other| one.place().cmp(&other.place()));
+    if let Some(last) = asked.next_token.filter(|token| !token.is_empty()) {
+        all.retain(|one| &*one.place() > last);
+    }
+    let most = asked.max_results.unwrap_or(PAGE);
+    if !(1..=PAGE).contains(&most) {
+        let text =
+            format!("Value ( {most} ) for parameter maxResults is invalid. It must be between 1 and {PAGE}.");
+        return Err(ApiError::invalid(text));
+    }
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    let is_more = all.len() > most;
+    all.truncate(most);
+    let next_token = all.last().filter(|_| is_more).map(|last| last.place().into_owned());
+    Ok((all, next_token))
+}
+
+/// Groups by their names, all of which have to be there.
+pub(super) fn named(
+    groups: Vec<pb::SecurityGroup>,
+    names: &[String],
+) -> Result<Vec<pb::SecurityGroup>, ApiError> {
+    let there: BTreeSet<&str> = groups.iter().map(pb::SecurityGroup::group_name).collect();
+    if let Some(missing) = names.iter().find(|name| !there.contains(name.as_str())) {
+        let text = format!("The security group '{missing}' does not exist");
+        return Err(ApiError::new(Exception::GroupNotFound, text));
+    }
+    let wanted: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    let is_wanted = |group: &pb::SecurityGroup| wanted.is_empty() || wanted.contains(group.group_name());
+    Ok(groups.into_iter().filter(is_wanted).collect())
+}
+
+fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
+    let name = filter.name();
+    if !is_of_tags(name) && T::default().values(name).is_none() {
+        return Err(ApiError::invalid(format!("The filter '{name}' is invalid")));
+    }
+    if filter.values.is_empty() {
+        return Err(ApiError::invalid(format!("The filter '{name}' has no values")));
+    }
+    if filter.values.iter().any(|value| value.len() > VALUE_BYTES) {
+        return Err(ApiError::invalid(format!(
+            "The filter '{name}' has a value of more than {VALUE_BYTES} bytes"
+        )));
+    }
+    if filter.values.len() > VALUES {
+        return Err(ApiError::invalid(format!("The filter '{name}' has more than {VALUES} values")));
+    }
+    Ok(())
+}
+
+fn is_of_tags(filter: &str) -> bool {
+    filter == "tag-key" || filter.starts_with("tag:")
+}
+
+fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
+    let values = match filter.name() {
+        "tag-key" => one.tags().iter().map(pb::Tag::key).collect(),
+        name => match name.strip_prefix("tag:") {
+            Some(key) => one.tags().iter().filter(|tag| tag.key() == key).map(pb::Tag::value).collect(),
+            None => one.values(name).unwrap_or_default(),
+        },
+    };
+    values.iter().any(|value| filter.values.iter().any(|pattern| is_like(value, pattern)))
+}
+
+const fn text_of(truth: bool) -> &'static str {
+    if truth { "true" } else { "false" }
+}
+
+impl Listed for pb::AvailabilityZone {
+    const MISSING: (Exception, &'static str) = (Exception::InvalidParameter, "availability zone");
+
+    fn id(&self) -> &str {
+        self.zone_name()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "zone-name" => self.zone_name(),
+            "zone-id" => self.zone_id(),
+            "state" => self.state(),
+            "region-name" => self.region_name(),
+            "zone-type" => self.zone_type(),
+            "opt-in-status" => self.opt_in_status(),
+            _ => return None,
+        }])
+    }
+}
+
+impl Listed for pb::Vpc {
+    const MISSING: (Exception, &'static str) = (Exception::VpcNotFound, "vpc ID");
+
+    fn id(&self) -> &str {
+        self.vpc_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "vpc-id" => self.vpc_id(),
+            "owner-id" => self.owner_id(),
+            "state" => self.state(),
+            "cidr" | "cidr-block-association.cidr-block" => self.cidr_block(),
+            "is-default" | "isDefault" => text_of(self.is_default()),
+            _ => return None,
+        }])
+    }
+
+    fn tags(&self) -> &[pb::Tag] {
+        &self.tags
+    }
+}
+
+impl Listed for pb::Subnet {
+    const MISSING: (Exception, &'static str) = (Exception::SubnetNotFound, "subnet ID");
+
+    fn id(&self) -> &str {
+        self.subnet_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "subnet-id" => self.subnet_id(),
+            "subnet-arn" => self.subnet_arn(),
+            "vpc-id" => self.vpc_id(),
+            "owner-id" => self.owner_id(),
+            "state" => self.state(),
+            "availability-zone" | "availabilityZone" => self.availability_zone(),
+            "availability-zone-id" | "availabilityZoneId" => self.availability_zone_id(),
+            "cidr-block" | "cidr" | "cidrBlock" => self.cidr_block(),
+            "default-for-az" | "defaultForAz" => text_of(self.default_for_az()),
+            "map-public-ip-on-launch" => text_of(self.map_public_ip_on_launch()),
+            _ => return None,
+        }])
+    }
+
+    fn tags(&self) -> &[pb::Tag] {
+        &self.tags
+    }
+}
+
+impl Listed for pb::SecurityGroup {
+    const MISSING: (Exception, &'static str) = (Exception::GroupNotFound, "security group");
+
+    fn id(&self) -> &str {
+        self.group_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "group-id" => self.group_id(),
+            "group-name" => self.group_name(),
+            "description" => self.description(),
+            "owner-id" => self.owner_id(),
+            "vpc-id" => self.vpc_id(),
+            _ => return None,
+        }])
+    }
+
+    fn tags(&self) -> &[pb::Tag] {
+        &self.tags
+    }
+}
+
+impl Listed for pb::SecurityGroupRule {
+    const MISSING: (Exception, &'static str) = (Exception::RuleNotFound, "security group rule ID");
+
+    fn id(&self) -> &str {
+        self.rule_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "security-group-rule-id" => self.rule_id(),
+            "group-id" => self.group_id(),
+            _ => return None,
+        }])
+    }
+}
+
+impl Listed for pb::RouteTable {
+    const MISSING: (Exception, &'static str) = (Exception::RouteTableNotFound, "routeTable ID");
+
+    fn id(&self) -> &str {
+        self.route_table_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        let of_routes = |value: fn(&pb::Route) -> &str| {
+            self.routes.iter().map(value).filter(|value| !value.is_empty()).collect::<Vec<_>>()
+        };
+        Some(match filter {
+            "route-table-id" | "association.route-table-id" => vec![self.route_table_id()],
+            "vpc-id" => vec![self.vpc_id()],
+            "owner-id" => vec![self.owner_id()],
+            "association.main" => vec![text_of(true)],
+            // It is that of all subnets which have none of their own.
+            "association.subnet-id" | "association.gateway-id" => Vec::new(),
+            "route.destination-cidr-block" => of_routes(pb::Route::destination),
+            "route.gateway-id" => of_routes(pb::Route::gateway_id),
+            "route.nat-gateway-id" => of_routes(pb::Route::nat_gateway_id),
+            _ => return None,
+        })
+    }
+}
+
+/// Each has one instance.
+impl Listed for pb::Reservation {
+    const MISSING: (Exception, &'static str) = (Exception::InstanceNotFound, "instance ID");
+
+    fn id(&self) -> &str {
+        self.instances.first().map_or("", pb::Instance::instance_id)
+    }
+
+    /// Several agents on a host have its name.
+    fn place(&self) -> Cow<'_, str> {
+        Cow::Owned(format!("{} {}", self.id(), self.reservation_id()))
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        let value: fn(&pb::Instance) -> &str = match filter {
+            "instance-id" => pb::Instance::instance_id,
+            "instance-state-name" => |one| one.state.as_ref().map_or("", pb::InstanceState::name),
+            "private-ip-address" => pb::Instance::private_ip_address,
+            "private-dns-name" => pb::Instance::private_dns_name,
+            "availability-zone" => {
+                |one| one.placement.as_ref().map_or("", pb::InstancePlacement::availability_zone)
+            }
+            "architecture" => pb::Instance::architecture,
+            "subnet-id" => pb::Instance::subnet_id,
+            "vpc-id" => pb::Instance::vpc_id,
+            _ => return None,
+        };
+        Some(self.instances.iter().map(value).collect())
+    }
+
+    fn tags(&self) -> &[pb::Tag] {
+        self.instances.first().map(|instance| &*instance.tags).unwrap_or_default()
+    }
+}
+
+impl Listed for pb::TagDescription {
+    const MISSING: (Exception, &'static str) = (Exception::TaggedNotFound, "ID");
+
+    fn id(&self) -> &str {
+        self.resource_id()
+    }
+
+    fn place(&self) -> Cow<'_, str> {
+        Cow::Owned(format!("{} {}", self.resource_id(), self.key()))
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "resource-id" => self.resource_id(),
+            "resource-type" => self.resource_type(),
+            "key" => self.key(),
+            "value" => self.value(),
+            _ => return None,
+        }])
+    }
+}
+
+impl Listed for pb::NetworkInterface {
+    const MISSING: (Exception, &'static str) = (Exception::InterfaceNotFound, "network interface ID");
+
+    fn id(&self) -> &str {
+        self.network_interface_id()
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        Some(vec![match filter {
+            "network-interface-id" => self.network_interface_id(),
+            "subnet-id" => self.subnet_id(),
+            "vpc-id" => self.vpc_id(),
+            "availability-zone" => self.availability_zone(),
+            "description" => self.description(),
+            // Whoever is attached has the same owner.
+            "owner-id" | "attachment.instance-owner-id" => self.owner_id(),
+            "status" => self.status(),
+            "mac-address" => self.mac_address(),
+            "private-ip-address" | "addresses.private-ip-address" => self.private_ip_address(),
+            "private-dns-name" => self.private_dns_name(),
+            "group-id" => return Some(self.groups.iter().map(pb::GroupIdentifier::group_id).collect()),
+            "group-name" => return Some(self.groups.iter().map(pb::GroupIdentifier::group_name).collect()),
+            _ => return None,
+        }])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn zone(name: &str) -> pb::AvailabilityZone {
+        pb::AvailabilityZone { zone_name: Some(name.to_owned()), ..Default::default() }
+    }
+
+    fn filter(name: &str, values: &[&str]) -> pb::Filter {
+        pb::Filter { name: Some(name.to_owned()), values: values.iter().map(|it| (*it).to_owned()).collect() }
+    }
+
+    #[test]
+    fn pages_join_to_the_whole() {
+        let all = || ["c", "a", "b"].map(zone).to_vec();
+        let (mut seen, mut token) = (Vec::new(), None);
+        loop {
+            let asked = Asked { max_results: Some(2), next_token: token.as_deref(), ..Asked::default() };
+            let (page, next) = select(all(), &asked).expect("a page");
+            seen.extend(page.into_iter().filter_map(|zone| zone.zone_name));
+            token = next;
+            if token.is_none() {
+                break;
+            }
+        }
+        assert_eq!(seen, ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn what_is_not_there_and_filters_that_do_not_exist_are_refused() {
+        let ask = |ids: &[&str], filters: &[pb::Filter]| {
+            let ids: Vec<String> = ids.iter().map(|id| (*id).to_owned()).collect();
+            let found = select(vec![zone("a"), zone("b")], &Asked { ids: &ids, filters, ..Asked::default() });
+            found.map(|(zones, _)| zones.len()).map_err(|refusal| refusal.message)
+        };
+        assert_eq!(ask(&["a"], &[]), Ok(1));
+        assert_eq!(ask(&["a"], &[filter("zone-name", &["b"])]), Ok(0));
+        assert_eq!(ask(&[], &[filter("tag:Name", &["x"])]), Ok(0));
+        assert_eq!(ask(&["c"], &[]), Err("The availability zone 'c' does not exist".to_owned()));
+        assert_eq!(ask(&[], &[filter("colour", &["x"])]), Err("The filter 'colour' is invalid".to_owned()));
+        assert_eq!(
+            ask(&[], &[filter("zone-name", &[])]),
+            Err("The filter 'zone-name' has no values".to_owned())
+        );
+    }
+}

@@ -1,0 +1,20 @@
+//! ECS: the handlers, one module per resource.
+
+mod account_setting;
+mod capacity_provider;
+mod cluster;
+mod container_instance;
+mod daemon;
+pub(super) mod execute_command;
+mod express_gateway_service;
+mod gateway;
+pub(super) mod render;
+mod service;
+pub(super) mod service_deployment;
+mod state_change;
+mod tag;
+mod task;
+mod task_definition;
+mod task_protection;
+mod task_set;
+pub(crate) mod webhook;

@@ -1,0 +1,98 @@
+//! ExecuteCommand: the handler, and the session tokens that it shares with Systems Manager.
+//!
+//! Nothing is kept of a session before its client comes: the token says everything, and the id keeps it from being used twice.
+
+use berth_model::core::error::ApiError;
+use berth_model::ecs::validate::execute_command as validate;
+use berth_proto::ecs::v1 as pb;
+use berth_proto::ecs::v1::commands_server::Commands;
+use tonic::Request;
+
+use crate::api::auth::Principal;
+use crate::api::auth::grant::{Door, Granted, GrantedCommand};
+use crate::api::error::{Error, Unauthenticated};
+use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::limits::SESSION_TOKEN_LIFE;
+use crate::region::Chosen;
+
+/// What the ids of ECS's sessions begin with.
+const SESSION_PREFIX: &str = "ecs-execute-command-";
+
+/// Letters and digits of a session id after that.
+const SESSION_SUFFIX: usize = 25;
+
+impl Commands for Handlers {
+    async fn execute_command(
+        &self,
+        request: Request<pb::ExecuteCommandRequest>,
+    ) -> Answer<pb::ExecuteCommandResponse> {
+        let principal = principal(&request)?;
+        let region = Chosen::of(request.extensions()).map(ToString::to_string);
+        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let shared = self.shared();
+        self.read(request, |request, view| {
+            let place = validate::check(request, view)?;
+            let unclosed =
+                || ApiError::invalid("Command can not be split into words: a quote is not closed.");
+            let arguments = shlex::split(request.command()).ok_or_else(unclosed)?;
+            let task = view.task(place.task);
+            let task = task.ok_or_else(|| ApiError::invalid("The referenced task was not found."))?;
+            let granted = Granted {
+                session_id: shared.session_id(),
+                access_key_id: principal.access_key_id.to_string(),
+                region,
+                command: Some(GrantedCommand {
+                    cluster: task.cluster.to_string(),
+                    task: place.task.to_string(),
+                    container: place.container.clone(),
+                    arguments,
+                }),
+                port: None,
+                until_unix_ms: shared.token_end(),
+            };
+            let scope = view.scope();
+            Ok(pb::ExecuteCommandResponse {
+                cluster_arn: Some(scope.cluster(&task.cluster)),
+                container_arn: Some(scope.container(&task.cluster, place.task, &place.container)),
+                container_name: Some(place.container),
+                interactive: Some(true),
+                session: Some(shared.session(&granted, &door)),
+                task_arn: Some(scope.task(&task.cluster, place.task)),
+            })
+        })
+        .await
+    }
+}
+
+// === impl Shared ===
+
+impl Shared {
+    pub(crate) fn session_id(&self) -> String {
+        let mut number = self.parts.entropy.u128();
+        let letters = (0..SESSION_SUFFIX).map(|_| {
+            let digit = u32::try_from(number % 36).unwrap_or(0);
+            number /= 36;
+            char::from_digit(digit, 36).unwrap_or('0')
+        });
+        format!("{SESSION_PREFIX}{}", letters.collect::<String>())
+    }
+
+    pub(crate) fn token_end(&self) -> i64 {
+        let life = i64::try_from(SESSION_TOKEN_LIFE.as_millis()).unwrap_or(i64::MAX);
+        self.now().unix_ms().saturating_add(life)
+    }
+
+    pub(crate) fn session(&self, granted: &Granted, Door(door): &Door) -> pb::Session {
+        let id = &granted.session_id;
+        pb::Session {
+            session_id: Some(id.clone()),
+            stream_url: Some(format!("{door}/v1/data-channel/{id}?role=publish_subscribe")),
+            token_value: Some(self.authenticator.grant(granted, &self.parts.entropy)),
+        }
+    }
+}
+
+pub(crate) fn principal<T>(request: &Request<T>) -> Result<Principal, Error> {
+    let principal = request.extensions().get::<Principal>().cloned();
+    principal.ok_or_else(|| Unauthenticated::NoPrincipal.into())
+}

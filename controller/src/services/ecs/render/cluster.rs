@@ -1,0 +1,129 @@
+//! Clusters as messages.
+
+use berth_model::ecs::cluster::Cluster;
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::service::ServiceStatus;
+use berth_model::ecs::view::fargate;
+use berth_model::ecs::view::task_count::{self, Tally};
+use berth_model::state::State;
+use berth_proto::ecs::v1 as pb;
+use pb::ClusterField;
+
+use super::count;
+
+/// Which members are shown beyond those that always are.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Include {
+    attachments: bool,
+    configurations: bool,
+    settings: bool,
+    statistics: bool,
+    tags: bool,
+}
+
+/// What is counted of a cluster.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    instances: usize,
+    ec2: OfType,
+    fargate: OfType,
+}
+
+/// The same of what has one launch type.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct OfType {
+    tasks: Tally,
+    active_services: usize,
+    draining_services: usize,
+}
+
+/// A cluster.
+pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::Cluster {
+    let counts = Counts::of(cluster, view);
+    let mut message = cluster.spec.to_owned_message();
+    message.cluster_arn = Some(view.scope().cluster(&cluster.name));
+    message.cluster_name = Some(cluster.name.to_string());
+    message.status = Some(cluster.status.as_str().to_owned());
+    message.registered_container_instances_count = Some(count(counts.instances));
+    message.running_tasks_count = Some(count(counts.ec2.tasks.running + counts.fargate.tasks.running));
+    message.pending_tasks_count = Some(count(counts.ec2.tasks.pending + counts.fargate.tasks.pending));
+    message.active_services_count = Some(count(counts.ec2.active_services + counts.fargate.active_services));
+    include.cut(&mut message);
+    if include.statistics {
+        message.statistics = counts.statistics();
+    }
+    message
+}
+
+// === impl Include ===
+
+impl Include {
+    /// What is answered to a call that made or changed a cluster.
+    pub(crate) const ECHO: Self =
+        Self { attachments: true, configurations: true, settings: true, statistics: false, tags: true };
+
+    /// What `include` asks for.
+    pub(crate) fn new(fields: &[ClusterField]) -> Self {
+        Self {
+            attachments: fields.contains(&ClusterField::Attachments),
+            configurations: fields.contains(&ClusterField::Configurations),
+            settings: fields.contains(&ClusterField::Settings),
+            statistics: fields.contains(&ClusterField::Statistics),
+            tags: fields.contains(&ClusterField::Tags),
+        }
+    }
+
+    /// Takes away what is not shown.
+    fn cut(self, message: &mut pb::Cluster) {
+        if !self.attachments {
+            message.attachments.clear();
+            message.attachments_status = None;
+        }
+        if !self.configurations {
+            message.configuration = None;
+        }
+        if !self.settings {
+            message.settings.clear();
+        }
+        if !self.tags {
+            message.tags.clear();
+        }
+    }
+}
+
+// === impl Counts ===
+
+impl Counts {
+    fn of(cluster: &Cluster, view: &State) -> Self {
+        let registered =
+            view.instances_in(&cluster.name).filter(|instance| instance.status != InstanceStatus::Inactive);
+        let (fargate, ec2) = task_count::of_cluster(view, &cluster.name);
+        let mut counts = Self { instances: registered.count(), ..Self::default() };
+        (counts.fargate.tasks, counts.ec2.tasks) = (fargate, ec2);
+        for service in view.services_in(&cluster.name) {
+            let of_type = if fargate::is_of(&service.spec) { &mut counts.fargate } else { &mut counts.ec2 };
+            of_type.active_services += usize::from(service.status == ServiceStatus::Active);
+            of_type.draining_services += usize::from(service.status == ServiceStatus::Draining);
+        }
+        counts
+    }
+
+    /// Whatever runs on registered instances ECS calls EC2.
+    fn statistics(&self) -> Vec<pb::KeyValuePair> {
+        let Self { ec2, fargate, .. } = self;
+        let pairs = [
+            ("runningEC2TasksCount", ec2.tasks.running.to_string()),
+            ("runningFargateTasksCount", fargate.tasks.running.to_string()),
+            ("pendingEC2TasksCount", ec2.tasks.pending.to_string()),
+            ("pendingFargateTasksCount", fargate.tasks.pending.to_string()),
+            ("activeEC2ServiceCount", ec2.active_services.to_string()),
+            ("activeFargateServiceCount", fargate.active_services.to_string()),
+            ("drainingEC2ServiceCount", ec2.draining_services.to_string()),
+            ("drainingFargateServiceCount", fargate.draining_services.to_string()),
+        ];
+        pairs
+            .into_iter()
+            .map(|(name, value)| pb::KeyValuePair { name: Some(name.to_owned()), value: Some(value) })
+            .collect()
+    }
+}

@@ -1,0 +1,131 @@
+//! The deployments of a service as messages, and how many tasks each has.
+
+use std::collections::BTreeMap;
+
+use berth_model::core::arn::Scope;
+use berth_model::core::id::DeploymentId;
+use berth_model::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
+use berth_model::ecs::view::fargate::version_number;
+use berth_model::ecs::view::task_count::{self, Tally};
+use berth_model::servicediscovery::view::connect;
+use berth_model::state::State;
+use berth_proto::ecs::v1 as pb;
+
+use super::super::{count, text, time};
+
+/// Tasks that should run, by deployment. One that was told to stop no longer counts: its agent may never say that it is
+/// over.
+#[derive(Debug, Default)]
+pub(crate) struct Counts(BTreeMap<DeploymentId, Tally>);
+
+// === impl Counts ===
+
+impl Counts {
+    /// Counts the tasks of a service.
+    pub(crate) fn of(service: &Service, view: &State) -> Self {
+        Self(task_count::of_service(view, service))
+    }
+
+    /// Those of all deployments.
+    pub(super) fn total(&self) -> Tally {
+        self.0.values().copied().sum()
+    }
+
+    /// Those of one deployment: how many run, and how many are on their way to.
+    pub(crate) fn running_and_pending(&self, id: DeploymentId) -> (u32, u32) {
+        let tasks = self.tasks(id);
+        (tasks.running, tasks.pending)
+    }
+
+    fn tasks(&self, id: DeploymentId) -> Tally {
+        self.0.get(&id).copied().unwrap_or_default()
+    }
+}
+
+/// The deployments, the primary one first.
+pub(super) fn deployments(
+    service: &Service,
+    spec: &pb::Service,
+    counts: &Counts,
+    view: &State,
+) -> Vec<pb::Deployment> {
+    let (scope, resources) = (view.scope(), connect::resources(view, service));
+    let message = |deployment: &Deployment| {
+        let tasks = counts.tasks(deployment.id);
+        // One that is being replaced wants no more than it still has.
+        let desired = match deployment.status {
+            DeploymentStatus::Primary => count(service.desired_count),
+            DeploymentStatus::Active => count(tasks.running + tasks.pending),
+        };
+        pb::Deployment {
+            id: Some(deployment.id.to_string()),
+            status: Some(deployment.status.as_str().to_owned()),
+            task_definition: Some(scope.task_definition(&deployment.task_definition)),
+            desired_count: Some(desired),
+            pending_count: Some(count(tasks.pending)),
+            running_count: Some(count(tasks.running)),
+            failed_tasks: Some(count(deployment.failed_tasks)),
+            created_at: Some(deployment.created_at.to_message()),
+            updated_at: Some(deployment.updated_at.to_message()),
+            capacity_provider_strategy: spec.capacity_provider_strategy.clone(),
+            launch_type: spec.launch_type,
+            platform_version: spec.platform_version.as_deref().map(|text| version_number(text).to_owned()),
+            platform_family: spec.platform_family.clone(),
+            network_configuration: spec.network_configuration.clone(),
+            service_connect_configuration: connect::shown(service, deployment.id),
+            volume_configurations: service
+                .records
+                .revisions
+                .get(&deployment.id)
+                .map_or(&service.spec, |it| &it.spec)
+                .volume_configurations
+                .clone(),
+            service_connect_resources: resources.clone(),
+            rollout_state: Some(rollout(deployment.rollout).into()),
+            rollout_state_reason: text(&deployment.rollout_reason),
+            failed_attempts: (deployment.crashes > 0).then(|| count(deployment.crashes)),
+            completed_count: deployment.trouble.completed_count.map(count),
+            failed_count: deployment.trouble.failed_count.map(count),
+            abandoned_count: deployment.trouble.abandoned_count.map(count),
+            next_attempt_at: time(deployment.trouble.next_attempt_at),
+            last_failure_reason: deployment
+                .trouble
+                .last_failure
+                .as_ref()
+                .and_then(|failure| text(&failure.reason)),
+            ..pb::Deployment::default()
+        }
+    };
+    service.deployments.iter().map(message).collect()
+}
+
+/// The revisions of a service that have tasks or are to have some.
+pub(super) fn revisions(
+    service: &Service,
+    counts: &Counts,
+    scope: &Scope,
+) -> Vec<pb::ServiceCurrentRevisionSummary> {
+    let known = service.deployments.iter().filter(|one| service.records.revisions.contains_key(&one.id));
+    let summary = |deployment: &Deployment| {
+        let tasks = counts.tasks(deployment.id);
+        let requested = match deployment.status {
+            DeploymentStatus::Primary => count(service.desired_count),
+            DeploymentStatus::Active => count(tasks.running + tasks.pending),
+        };
+        pb::ServiceCurrentRevisionSummary {
+            arn: Some(scope.service_revision(&service.key, deployment.id)),
+            requested_task_count: Some(requested),
+            running_task_count: Some(count(tasks.running)),
+            pending_task_count: Some(count(tasks.pending)),
+        }
+    };
+    known.map(summary).collect()
+}
+
+fn rollout(rollout: Rollout) -> pb::DeploymentRolloutState {
+    match rollout {
+        Rollout::InProgress => pb::DeploymentRolloutState::InProgress,
+        Rollout::Completed => pb::DeploymentRolloutState::Completed,
+        Rollout::Failed => pb::DeploymentRolloutState::Failed,
+    }
+}

@@ -1,0 +1,93 @@
+//! Task sets: the handlers.
+
+use berth_model::core::id::{DeploymentId, ServiceKey};
+use berth_model::ecs::validate::task_set as validate;
+use berth_model::state::State;
+use berth_proto::ecs::v1 as pb;
+use berth_proto::ecs::v1::task_sets_server::TaskSets;
+use tonic::Request;
+
+use super::render::{Tags, service as render};
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+
+const GONE: Error = Error::Vanished("the task set");
+
+impl TaskSets for Handlers {
+    async fn create_task_set(
+        &self,
+        request: Request<pb::CreateTaskSetRequest>,
+    ) -> Answer<pb::CreateTaskSetResponse> {
+        self.decide(request, validate::create, |done| {
+            Ok(pb::CreateTaskSetResponse { task_set: Some(rendered(&done.subject, &done.view)?) })
+        })
+        .await
+    }
+
+    async fn describe_task_sets(
+        &self,
+        request: Request<pb::DescribeTaskSetsRequest>,
+    ) -> Answer<pb::DescribeTaskSetsResponse> {
+        self.read(request, |request, view| {
+            let (service, found, failures) = validate::describe(request, view)?;
+            let tags = Tags::if_included(&request.include, pb::TaskSetField::Tags)?;
+            let task_sets = found.into_iter().map(|set| render::task_set(service, set, view, tags)).collect();
+            Ok(pb::DescribeTaskSetsResponse { task_sets, failures })
+        })
+        .await
+    }
+
+    async fn update_task_set(
+        &self,
+        request: Request<pb::UpdateTaskSetRequest>,
+    ) -> Answer<pb::UpdateTaskSetResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::update(request, view),
+            |subject, view| Ok(pb::UpdateTaskSetResponse { task_set: Some(rendered(&subject, view)?) }),
+        )
+        .await
+    }
+
+    async fn update_service_primary_task_set(
+        &self,
+        request: Request<pb::UpdateServicePrimaryTaskSetRequest>,
+    ) -> Answer<pb::UpdateServicePrimaryTaskSetResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::promote(request, view),
+            |subject, view| {
+                Ok(pb::UpdateServicePrimaryTaskSetResponse { task_set: Some(rendered(&subject, view)?) })
+            },
+        )
+        .await
+    }
+
+    async fn delete_task_set(
+        &self,
+        request: Request<pb::DeleteTaskSetRequest>,
+    ) -> Answer<pb::DeleteTaskSetResponse> {
+        let validate = |request: &_, view: &State, _: &mut _| {
+            validate::delete(request, view).map(|(subject, command)| (subject, Some(command)))
+        };
+        self.decide(request, validate, |done| {
+            // One that has nothing to drain is gone at once, perhaps before it is looked at; the answer is the same.
+            let shown =
+                rendered(&done.subject, &done.view).or_else(|_| rendered(&done.subject, &done.before));
+            let task_set = pb::TaskSet {
+                status: Some("DRAINING".to_owned()),
+                stability_status: Some(pb::StabilityStatus::Stabilizing.into()),
+                computed_desired_count: Some(0),
+                ..shown?
+            };
+            Ok(pb::DeleteTaskSetResponse { task_set: Some(task_set) })
+        })
+        .await
+    }
+}
+
+fn rendered((key, id): &(ServiceKey, DeploymentId), view: &State) -> Result<pb::TaskSet, Error> {
+    let service = view.service(key).ok_or(GONE)?;
+    let set = service.task_sets.iter().find(|set| set.id() == *id).ok_or(GONE)?;
+    Ok(render::task_set(service, set, view, Tags::Shown))
+}

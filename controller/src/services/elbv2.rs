@@ -1,0 +1,145 @@
+//! Load balancers, as Elastic Load Balancing has them: the handlers.
+
+use berth_model::ec2::subnet;
+use berth_model::elbv2::{LoadBalancer, validate};
+use berth_model::state::State;
+use berth_proto::elb::v2 as pb;
+use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
+use tonic::Request;
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+
+mod listener;
+mod rule;
+mod tag;
+mod target_group;
+
+const GONE: Error = Error::Vanished("what was made");
+
+/// The zone in which clients make alias records for load balancers. There is one, which nobody serves.
+const HOSTED_ZONE: &str = "ZBERTH00000000";
+
+impl LoadBalancers for Handlers {
+    async fn create_load_balancer(
+        &self,
+        request: Request<pb::CreateLoadBalancerRequest>,
+    ) -> Answer<pb::CreateLoadBalancerResponse> {
+        let domain = &self.shared().parts.traffic_domain;
+        let answer = self.decide(request, validate::create_balancer, |done| {
+            let found = done.view.elb().balancers().find(|balancer| balancer.name == done.subject);
+            let load_balancers = vec![balancer(found.ok_or(GONE)?, &done.view, domain)];
+            Ok(pb::CreateLoadBalancerResponse { load_balancers })
+        });
+        answer.await
+    }
+
+    async fn describe_load_balancers(
+        &self,
+        request: Request<pb::DescribeLoadBalancersRequest>,
+    ) -> Answer<pb::DescribeLoadBalancersResponse> {
+        let domain = &self.shared().parts.traffic_domain;
+        let answer = self.read(request, |request, view| {
+            let page = validate::balancers(request, view)?;
+            let load_balancers = page.items.into_iter().map(|one| balancer(one, view, domain)).collect();
+            Ok(pb::DescribeLoadBalancersResponse { load_balancers, next_marker: page.next_token })
+        });
+        answer.await
+    }
+
+    async fn delete_load_balancer(
+        &self,
+        request: Request<pb::DeleteLoadBalancerRequest>,
+    ) -> Answer<pb::DeleteLoadBalancerResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete_balancer(request, view);
+        self.decide(request, delete, |_| Ok(pb::DeleteLoadBalancerResponse {})).await
+    }
+
+    async fn describe_load_balancer_attributes(
+        &self,
+        request: Request<pb::DescribeLoadBalancerAttributesRequest>,
+    ) -> Answer<pb::DescribeLoadBalancerAttributesResponse> {
+        let answer = self.read(request, |request, view| {
+            let attributes = validate::balancer_attributes(request, view)?;
+            Ok(pb::DescribeLoadBalancerAttributesResponse { attributes })
+        });
+        answer.await
+    }
+
+    async fn modify_load_balancer_attributes(
+        &self,
+        request: Request<pb::ModifyLoadBalancerAttributesRequest>,
+    ) -> Answer<pb::ModifyLoadBalancerAttributesResponse> {
+        let modify = |request: &_, view: &_, _: &mut _| validate::modify_balancer_attributes(request, view);
+        let answer = self.change(request, modify, |attributes, _| {
+            Ok(pb::ModifyLoadBalancerAttributesResponse { attributes })
+        });
+        answer.await
+    }
+
+    async fn set_subnets(&self, request: Request<pb::SetSubnetsRequest>) -> Answer<pb::SetSubnetsResponse> {
+        let set = |request: &_, view: &_, _: &mut _| validate::set_subnets(request, view);
+        let answer = self.change(request, set, |availability_zones, _| {
+            Ok(pb::SetSubnetsResponse { availability_zones, ip_address_type: Some("ipv4".to_owned()) })
+        });
+        answer.await
+    }
+
+    async fn set_security_groups(
+        &self,
+        request: Request<pb::SetSecurityGroupsRequest>,
+    ) -> Answer<pb::SetSecurityGroupsResponse> {
+        let set = |request: &_, view: &_, _: &mut _| validate::set_security_groups(request, view);
+        let answer = self.change(request, set, |security_group_ids, _| {
+            Ok(pb::SetSecurityGroupsResponse { security_group_ids })
+        });
+        answer.await
+    }
+
+    async fn set_ip_address_type(
+        &self,
+        request: Request<pb::SetIpAddressTypeRequest>,
+    ) -> Answer<pb::SetIpAddressTypeResponse> {
+        let answer = self.read(request, |request, view| {
+            validate::set_address_type(request, view)?;
+            Ok(pb::SetIpAddressTypeResponse { ip_address_type: Some("ipv4".to_owned()) })
+        });
+        answer.await
+    }
+
+    async fn describe_account_limits(
+        &self,
+        request: Request<pb::DescribeAccountLimitsRequest>,
+    ) -> Answer<pb::DescribeAccountLimitsResponse> {
+        let answer = self.read(request, |request, _| {
+            let page = validate::limits(request)?;
+            Ok(pb::DescribeAccountLimitsResponse { limits: page.items, next_marker: page.next_token })
+        });
+        answer.await
+    }
+}
+
+fn balancer(balancer: &LoadBalancer, view: &State, domain: &str) -> pb::LoadBalancer {
+    let region = &view.scope().region;
+    let spec = balancer.spec.to_owned_message();
+    let mut zones = spec.availability_zones.clone();
+    if let Some(address) = balancer.address {
+        if zones.is_empty() {
+            zones.push(pb::AvailabilityZone::default());
+        }
+        zones[0]
+            .load_balancer_addresses
+            .push(pb::LoadBalancerAddress { ip_address: Some(address.to_string()) });
+    }
+    pb::LoadBalancer {
+        load_balancer_arn: Some(balancer.arn(view.scope())),
+        load_balancer_name: Some(balancer.name.clone()),
+        dns_name: Some(balancer.dns_name(region, domain)),
+        created_time: Some(balancer.created_at.to_message()),
+        vpc_id: Some(subnet::id("vpc", region)),
+        state: Some(pb::LoadBalancerState { code: Some("active".to_owned()) }),
+        canonical_hosted_zone_id: Some(HOSTED_ZONE.to_owned()),
+        availability_zones: zones,
+        ..spec
+    }
+}

@@ -1,0 +1,57 @@
+//! Rules of listeners: the handlers.
+
+use berth_model::elbv2::validate::rule as validate;
+use berth_model::state::State;
+use berth_proto::elb::v2 as pb;
+use berth_proto::elb::v2::rules_server::Rules;
+use tonic::Request;
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+
+impl Rules for Handlers {
+    async fn create_rule(&self, request: Request<pb::CreateRuleRequest>) -> Answer<pb::CreateRuleResponse> {
+        let answer = self.change(request, validate::create, |arn, view| {
+            Ok(pb::CreateRuleResponse { rules: shown(&[arn], view)? })
+        });
+        answer.await
+    }
+
+    async fn describe_rules(
+        &self,
+        request: Request<pb::DescribeRulesRequest>,
+    ) -> Answer<pb::DescribeRulesResponse> {
+        let answer = self.read(request, |request, view| {
+            let page = validate::describe(request, view)?;
+            Ok(pb::DescribeRulesResponse { rules: page.items, next_marker: page.next_token })
+        });
+        answer.await
+    }
+
+    async fn modify_rule(&self, request: Request<pb::ModifyRuleRequest>) -> Answer<pb::ModifyRuleResponse> {
+        let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
+        let answer = self
+            .change(request, modify, |arn, view| Ok(pb::ModifyRuleResponse { rules: shown(&[arn], view)? }));
+        answer.await
+    }
+
+    async fn delete_rule(&self, request: Request<pb::DeleteRuleRequest>) -> Answer<pb::DeleteRuleResponse> {
+        let delete = |request: &_, view: &_, _: &mut _| validate::delete(request, view);
+        self.change(request, delete, |(), _| Ok(pb::DeleteRuleResponse {})).await
+    }
+
+    async fn set_rule_priorities(
+        &self,
+        request: Request<pb::SetRulePrioritiesRequest>,
+    ) -> Answer<pb::SetRulePrioritiesResponse> {
+        let set = |request: &_, view: &_, _: &mut _| validate::set_priorities(request, view);
+        let answer = self.change(request, set, |arns, view| {
+            Ok(pb::SetRulePrioritiesResponse { rules: shown(&arns, view)? })
+        });
+        answer.await
+    }
+}
+
+fn shown(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, Error> {
+    validate::shown_by_arn(arns, view).map_err(|_| super::GONE)
+}

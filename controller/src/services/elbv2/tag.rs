@@ -1,0 +1,61 @@
+//! Tags of load balancers and what belongs to them: the handlers.
+
+use berth_model::elbv2::validate::tag as validate;
+use berth_proto::elb::v2 as pb;
+use berth_proto::elb::v2::tags_server::Tags;
+use tonic::{Request, Response};
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+use crate::region::Chosen;
+
+/// What becomes of the tags of one resource: what it gets, and the keys that it loses.
+type Change = (Vec<pb::Tag>, Vec<String>);
+
+impl Tags for Handlers {
+    async fn add_tags(&self, request: Request<pb::AddTagsRequest>) -> Answer<pb::AddTagsResponse> {
+        let (metadata, extensions, message) = request.into_parts();
+        let change = (message.tags, Vec::new());
+        let request = Request::from_parts(metadata, extensions, (message.resource_arns, change));
+        self.change_tags(request).await?;
+        Ok(Response::new(pb::AddTagsResponse {}))
+    }
+
+    async fn remove_tags(&self, request: Request<pb::RemoveTagsRequest>) -> Answer<pb::RemoveTagsResponse> {
+        let (metadata, extensions, message) = request.into_parts();
+        let change = (Vec::new(), message.tag_keys);
+        let request = Request::from_parts(metadata, extensions, (message.resource_arns, change));
+        self.change_tags(request).await?;
+        Ok(Response::new(pb::RemoveTagsResponse {}))
+    }
+
+    async fn describe_tags(
+        &self,
+        request: Request<pb::DescribeTagsRequest>,
+    ) -> Answer<pb::DescribeTagsResponse> {
+        let answer = self.read(request, |request, view| {
+            let tag_descriptions = validate::describe(&request.resource_arns, view)?;
+            Ok(pb::DescribeTagsResponse { tag_descriptions })
+        });
+        answer.await
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// All resources are looked for before the tags of the first are changed.
+    async fn change_tags(&self, request: Request<(Vec<String>, Change)>) -> Answer<()> {
+        let (metadata, extensions, (arns, change)) = request.into_parts();
+        let view = self.shared().linearized_view(Chosen::of(&extensions)).await?;
+        validate::check(&arns, &view).map_err(Error::from)?;
+        for arn in arns {
+            let one = Request::from_parts(metadata.clone(), extensions.clone(), (arn, change.clone()));
+            let decide = |(arn, (put, remove)): &(String, Change), view: &_, _: &mut _| {
+                validate::change(arn, put, remove, view)
+            };
+            self.change(one, decide, |(), _| Ok(())).await?;
+        }
+        Ok(Response::new(()))
+    }
+}

@@ -1,0 +1,361 @@
+//! Secrets: the handlers. Values are sealed before they are proposed and opened only for who asks for them.
+
+use std::collections::BTreeMap;
+
+use berth_model::core::error::ApiError;
+use berth_model::core::time::Timestamp;
+use berth_model::secretsmanager::validate::{self, Sealed};
+use berth_model::secretsmanager::{Secret, SecretVersion};
+use berth_model::state::State;
+use berth_proto::secretsmanager::v1 as pb;
+use berth_proto::secretsmanager::v1::secrets_server::Secrets;
+use http::Extensions;
+use tonic::{Request, Status};
+
+use crate::api::error::{Error, IntoStatus};
+use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::region::Chosen;
+
+const GONE: Error = Error::Vanished("the secret");
+
+impl Secrets for Handlers {
+    async fn create_secret(
+        &self,
+        request: Request<pb::CreateSecretRequest>,
+    ) -> Answer<pb::CreateSecretResponse> {
+        let message = request.get_ref();
+        let sealed = self.sealed(message.name(), &message.secret_string, &message.secret_binary);
+        self.decide(
+            request,
+            |request, view, admission| {
+                sealed.with(|sealed| validate::create(request, sealed, view, admission))
+            },
+            |done| {
+                let (name, version_id) = done.subject;
+                let secret = done.view.secret(&name).ok_or(GONE)?;
+                Ok(pb::CreateSecretResponse {
+                    arn: Some(validate::arn(secret, done.view.scope())),
+                    name: Some(name),
+                    version_id,
+                })
+            },
+        )
+        .await
+    }
+
+    async fn get_secret_value(
+        &self,
+        request: Request<pb::GetSecretValueRequest>,
+    ) -> Answer<pb::GetSecretValueResponse> {
+        let shared = self.shared();
+        self.read(request, |request, view| shared.secret(request, view)).await
+    }
+
+    async fn batch_get_secret_value(
+        &self,
+        request: Request<pb::BatchGetSecretValueRequest>,
+    ) -> Answer<pb::BatchGetSecretValueResponse> {
+        let shared = self.shared();
+        self.read(request, |request, view| {
+            let page = validate::batch(request, view)?;
+            let mut answer =
+                pb::BatchGetSecretValueResponse { next_token: page.next_token, ..Default::default() };
+            for secret_id in page.items {
+                let secret_id = Some(secret_id);
+                let one = pb::GetSecretValueRequest { secret_id: secret_id.clone(), ..Default::default() };
+                match shared.secret(&one, view) {
+                    Ok(found) => answer.secret_values.push(found),
+                    Err(ApiError { exception, message, .. }) => answer.errors.push(pb::SecretError {
+                        secret_id,
+                        error_code: Some(exception.name().to_owned()),
+                        message: Some(message),
+                    }),
+                }
+            }
+            Ok(answer)
+        })
+        .await
+    }
+
+    async fn put_secret_value(
+        &self,
+        request: Request<pb::PutSecretValueRequest>,
+    ) -> Answer<pb::PutSecretValueResponse> {
+        let message = request.get_ref();
+        let name = self.name(request.extensions(), message.secret_id()).await?;
+        let sealed = self.sealed(&name, &message.secret_string, &message.secret_binary);
+        self.decide(
+            request,
+            |request, view, admission| sealed.with(|sealed| validate::put(request, sealed, view, admission)),
+            |done| {
+                let (name, id) = done.subject;
+                let secret = done.view.secret(&name).ok_or(GONE)?;
+                let version = secret.version(Some(&id), None);
+                Ok(pb::PutSecretValueResponse {
+                    arn: Some(validate::arn(secret, done.view.scope())),
+                    name: Some(name),
+                    version_stages: version.map(|version| version.stages.clone()).unwrap_or_default(),
+                    version_id: Some(id),
+                })
+            },
+        )
+        .await
+    }
+
+    async fn update_secret(
+        &self,
+        request: Request<pb::UpdateSecretRequest>,
+    ) -> Answer<pb::UpdateSecretResponse> {
+        let message = request.get_ref();
+        let name = self.name(request.extensions(), message.secret_id()).await?;
+        let sealed = self.sealed(&name, &message.secret_string, &message.secret_binary);
+        self.change(
+            request,
+            |request, view, admission| {
+                sealed.with(|sealed| validate::update(request, sealed, view, admission))
+            },
+            |(name, version_id), view| {
+                let secret = view.secret(&name).ok_or(GONE)?;
+                Ok(pb::UpdateSecretResponse {
+                    arn: Some(validate::arn(secret, view.scope())),
+                    name: Some(name),
+                    version_id,
+                })
+            },
+        )
+        .await
+    }
+
+    async fn describe_secret(
+        &self,
+        request: Request<pb::DescribeSecretRequest>,
+    ) -> Answer<pb::DescribeSecretResponse> {
+        self.read(request, |request, view| {
+            let secret = validate::find(request.secret_id(), view)?;
+            Ok(pb::DescribeSecretResponse {
+                arn: Some(validate::arn(secret, view.scope())),
+                name: Some(secret.name.clone()),
+                description: given(&secret.description),
+                kms_key_id: given(&secret.key_id),
+                last_changed_date: Some(secret.changed_at.to_message()),
+                deleted_date: secret.delete_at.map(Timestamp::to_message),
+                created_date: Some(secret.created_at.to_message()),
+                version_ids_to_stages: stages(secret),
+                tags: validate::tags::render(&secret.tags),
+            })
+        })
+        .await
+    }
+
+    async fn list_secrets(
+        &self,
+        request: Request<pb::ListSecretsRequest>,
+    ) -> Answer<pb::ListSecretsResponse> {
+        self.read(request, |request, view| {
+            let page = validate::list(request, view)?;
+            let secret_list = page.items.iter().map(|secret| entry(secret, view)).collect();
+            Ok(pb::ListSecretsResponse { secret_list, next_token: page.next_token })
+        })
+        .await
+    }
+
+    async fn list_secret_version_ids(
+        &self,
+        request: Request<pb::ListSecretVersionIdsRequest>,
+    ) -> Answer<pb::ListSecretVersionIdsResponse> {
+        self.read(request, |request, view| {
+            let secret = validate::find(request.secret_id(), view)?;
+            let is_shown =
+                |version: &&SecretVersion| request.include_deprecated() || !version.stages.is_empty();
+            let versions =
+                secret.versions.iter().filter(is_shown).map(|version| pb::SecretVersionsListEntry {
+                    version_id: Some(version.id.clone()),
+                    version_stages: version.stages.clone(),
+                    created_date: Some(version.created_at.to_message()),
+                });
+            Ok(pb::ListSecretVersionIdsResponse {
+                versions: versions.collect(),
+                next_token: None,
+                arn: Some(validate::arn(secret, view.scope())),
+                name: Some(secret.name.clone()),
+            })
+        })
+        .await
+    }
+
+    async fn update_secret_version_stage(
+        &self,
+        request: Request<pb::UpdateSecretVersionStageRequest>,
+    ) -> Answer<pb::UpdateSecretVersionStageResponse> {
+        self.decide(
+            request,
+            |request, view, _| validate::stage::change(request, view),
+            |done| {
+                let secret = done.view.secret(&done.subject).ok_or(GONE)?;
+                let arn = Some(validate::arn(secret, done.view.scope()));
+                Ok(pb::UpdateSecretVersionStageResponse { arn, name: Some(done.subject) })
+            },
+        )
+        .await
+    }
+
+    async fn delete_secret(
+        &self,
+        request: Request<pb::DeleteSecretRequest>,
+    ) -> Answer<pb::DeleteSecretResponse> {
+        self.decide(
+            request,
+            |request, view, admission| validate::delete(request, view, admission),
+            |done| {
+                let (arn, name, at) = done.subject;
+                let deletion_date = Some(at.to_message());
+                Ok(pb::DeleteSecretResponse { arn: Some(arn), name: Some(name), deletion_date })
+            },
+        )
+        .await
+    }
+
+    async fn restore_secret(
+        &self,
+        request: Request<pb::RestoreSecretRequest>,
+    ) -> Answer<pb::RestoreSecretResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::restore(request, view),
+            |name, view| {
+                let secret = view.secret(&name).ok_or(GONE)?;
+                let arn = Some(validate::arn(secret, view.scope()));
+                Ok(pb::RestoreSecretResponse { arn, name: Some(name) })
+            },
+        )
+        .await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        let validate = |request: &_, view: &State, _: &mut _| validate::tags::add(request, view);
+        self.change(request, validate, |(), _| Ok(pb::TagResourceResponse {})).await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        let validate = |request: &_, view: &State, _: &mut _| validate::tags::remove(request, view);
+        self.change(request, validate, |(), _| Ok(pb::UntagResourceResponse {})).await
+    }
+
+    async fn get_resource_policy(
+        &self,
+        request: Request<pb::GetResourcePolicyRequest>,
+    ) -> Answer<pb::GetResourcePolicyResponse> {
+        self.read(request, |request, view| {
+            let secret = validate::find(request.secret_id(), view)?;
+            let arn = Some(validate::arn(secret, view.scope()));
+            Ok(pb::GetResourcePolicyResponse { arn, name: Some(secret.name.clone()) })
+        })
+        .await
+    }
+
+    async fn get_random_password(
+        &self,
+        request: Request<pb::GetRandomPasswordRequest>,
+    ) -> Answer<pb::GetRandomPasswordResponse> {
+        let entropy = &self.shared().parts.entropy;
+        self.read(request, |request, _| {
+            let recipe = validate::password::recipe(request)?;
+            let below = |bound: usize| usize::try_from(entropy.below(bound as u64)).unwrap_or_default();
+            Ok(pb::GetRandomPasswordResponse { random_password: Some(recipe.draw(below)) })
+        })
+        .await
+    }
+}
+
+/// A value as a request brought it.
+struct Brought<'a> {
+    shared: &'a Shared,
+    /// What it is sealed for.
+    subject: String,
+    value: Option<String>,
+    is_binary: bool,
+    sealed: Option<Vec<u8>>,
+}
+
+// === impl Brought ===
+
+impl Brought<'_> {
+    fn with<T>(&self, validate: impl FnOnce(&Sealed<'_>) -> T) -> T {
+        let is_in = |version: &SecretVersion| {
+            let known = self.shared.unseal(&self.subject, &version.sealed_value).ok();
+            version.is_binary == self.is_binary && known.is_some() && known == self.value
+        };
+        validate(&Sealed { value: self.sealed.as_deref(), is_binary: self.is_binary, is_in: &is_in })
+    }
+}
+
+// === impl Shared ===
+
+impl Shared {
+    /// A value, opened for whoever may ask for it.
+    pub(crate) fn secret(
+        &self,
+        request: &pb::GetSecretValueRequest,
+        view: &State,
+    ) -> Result<pb::GetSecretValueResponse, ApiError> {
+        let (secret, version) = validate::value(request, view)?;
+        let value = self.unseal(&Secret::seal_of(&secret.name), &version.sealed_value)?;
+        let (secret_string, secret_binary) =
+            if version.is_binary { (None, Some(value)) } else { (Some(value), None) };
+        Ok(pb::GetSecretValueResponse {
+            arn: Some(validate::arn(secret, view.scope())),
+            name: Some(secret.name.clone()),
+            version_id: Some(version.id.clone()),
+            secret_binary,
+            secret_string,
+            version_stages: version.stages.clone(),
+            created_date: Some(version.created_at.to_message()),
+        })
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// What a value is sealed for is the secret's name, whatever a request calls it.
+    async fn name(&self, extensions: &Extensions, reference: &str) -> Result<String, Status> {
+        let view = self.shared().linearized_view(Chosen::of(extensions)).await.map_err(Status::from)?;
+        validate::name(reference, &view).map_err(|error: ApiError| error.into_status())
+    }
+
+    fn sealed(&self, name: &str, string: &Option<String>, binary: &Option<String>) -> Brought<'_> {
+        let (shared, subject) = (self.shared(), Secret::seal_of(name));
+        let value = string.as_ref().or(binary.as_ref()).cloned();
+        let sealed = value.as_ref().map(|value| shared.seal(&subject, value));
+        Brought { shared, subject, value, is_binary: string.is_none() && binary.is_some(), sealed }
+    }
+}
+
+fn entry(secret: &Secret, view: &State) -> pb::SecretListEntry {
+    pb::SecretListEntry {
+        arn: Some(validate::arn(secret, view.scope())),
+        name: Some(secret.name.clone()),
+        description: given(&secret.description),
+        kms_key_id: given(&secret.key_id),
+        last_changed_date: Some(secret.changed_at.to_message()),
+        deleted_date: secret.delete_at.map(Timestamp::to_message),
+        created_date: Some(secret.created_at.to_message()),
+        secret_versions_to_stages: stages(secret),
+        tags: validate::tags::render(&secret.tags),
+    }
+}
+
+fn stages(secret: &Secret) -> BTreeMap<String, pb::StageList> {
+    let staged = secret.versions.iter().filter(|version| !version.stages.is_empty());
+    staged.map(|version| (version.id.clone(), pb::StageList { stages: version.stages.clone() })).collect()
+}
+
+fn given(text: &str) -> Option<String> {
+    Some(text.to_owned()).filter(|text| !text.is_empty())
+}

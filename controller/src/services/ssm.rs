@@ -1,0 +1,4 @@
+//! Systems Manager: the handlers for parameters and sessions.
+
+mod parameter;
+mod session;

@@ -1,0 +1,94 @@
+//! StartSession, ResumeSession and TerminateSession: the handlers.
+
+use berth_model::core::error::ApiError;
+use berth_model::ssm::validate::session::{self, Wanted};
+use berth_proto::ecs::v1 as pb;
+use berth_proto::ssm::v1 as ssm;
+use berth_proto::ssm::v1::sessions_server::Sessions;
+use tonic::{Request, Response};
+
+use crate::api::auth::grant::{Door, Granted, GrantedCommand, GrantedPort};
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+use crate::region::Chosen;
+use crate::services::ecs::execute_command::principal;
+
+impl Sessions for Handlers {
+    async fn start_session(
+        &self,
+        request: Request<ssm::StartSessionRequest>,
+    ) -> Answer<ssm::StartSessionResponse> {
+        let principal = principal(&request)?;
+        let region = Chosen::of(request.extensions()).map(ToString::to_string);
+        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let shared = self.shared();
+        self.read(request, |request, view| {
+            let (cluster, place, wanted) = session::start(request, view)?;
+            let (cluster, task, container) = (cluster.to_string(), place.task.to_string(), place.container);
+            let (command, port) = match wanted {
+                Wanted::Command(arguments) => {
+                    (Some(GrantedCommand { cluster, task, container, arguments }), None)
+                }
+                Wanted::Port { host, port, local, is_single } => {
+                    (None, Some(GrantedPort { cluster, task, container, host, port, local, is_single }))
+                }
+            };
+            let granted = Granted {
+                session_id: shared.session_id(),
+                access_key_id: principal.access_key_id.to_string(),
+                region,
+                command,
+                port,
+                until_unix_ms: shared.token_end(),
+            };
+            let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
+            Ok(ssm::StartSessionResponse { session_id, stream_url, token_value })
+        })
+        .await
+    }
+
+    async fn resume_session(
+        &self,
+        request: Request<ssm::ResumeSessionRequest>,
+    ) -> Answer<ssm::ResumeSessionResponse> {
+        let principal = principal(&request)?;
+        let door = request.extensions().get::<Door>().cloned().unwrap_or_default();
+        let session_id = request.into_inner().session_id().to_owned();
+        check(&session_id)?;
+        let shared = self.shared();
+        let granted = Granted {
+            session_id,
+            access_key_id: principal.access_key_id.to_string(),
+            region: None,
+            command: None,
+            port: None,
+            until_unix_ms: shared.token_end(),
+        };
+        let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
+        // Without a token the client says that its session timed out, which is what became of one that is nowhere.
+        let id = &granted.session_id;
+        let goes_on = shared.sessions.has(id) || shared.parts.conduits.has_channel(id).await;
+        let token_value = token_value.filter(|_| goes_on);
+        Ok(Response::new(ssm::ResumeSessionResponse { session_id, stream_url, token_value }))
+    }
+
+    async fn terminate_session(
+        &self,
+        request: Request<ssm::TerminateSessionRequest>,
+    ) -> Answer<ssm::TerminateSessionResponse> {
+        principal(&request)?;
+        let session_id = request.into_inner().session_id().to_owned();
+        check(&session_id)?;
+        // One that has ended is terminated too. Its channel may be at one controller and what it leads to at another.
+        self.shared().sessions.end(&session_id);
+        self.shared().parts.conduits.end(&session_id).await;
+        Ok(Response::new(ssm::TerminateSessionResponse { session_id: Some(session_id) }))
+    }
+}
+
+fn check(session_id: &str) -> Result<(), Error> {
+    if (1..=96).contains(&session_id.len()) {
+        return Ok(());
+    }
+    Err(ApiError::invalid("SessionId must have 1 to 96 characters.").into())
+}

@@ -1,0 +1,219 @@
+//! What a container is given at its start that stands nowhere in its definition: secrets, environment files, options of
+//! its log driver, and the credentials for its image.
+
+use std::collections::BTreeMap;
+
+use berth_model::ecs::environment_file;
+use berth_model::ecs::task::Task;
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::secretsmanager::validate::reference::{self, Value};
+use berth_model::state::View;
+use berth_proto::agent::v1 as pb;
+use berth_proto::ecs::v1 as ecs;
+use tonic::{Code, Status};
+
+use crate::api::handlers::Shared;
+
+/// How the ECS agent begins what it says.
+const FAILED: &str = "unable to pull secrets or registry auth: execution resource retrieval failed";
+
+/// Where what a definition refers to may be.
+pub(super) struct Places {
+    /// The region of the task.
+    pub(super) home: View,
+    /// All regions.
+    pub(super) deployment: View,
+}
+
+// === impl Places ===
+
+impl Places {
+    fn of(&self, reference: &str) -> View {
+        self.deployment.where_is(reference, &self.home)
+    }
+}
+
+// === impl Shared ===
+
+impl Shared {
+    /// Everything that this container refers to. A reference to nothing fails the whole.
+    pub(super) fn container_secrets(
+        &self,
+        container: &str,
+        (task, definition): (&Task, &TaskDefinition),
+        places: &Places,
+    ) -> Result<pb::GetContainerSecretsResponse, Status> {
+        let mut containers = definition.definition.container_definitions.iter();
+        let Some(container) = containers.find(|known| known.name() == container) else {
+            return Err(failed(&format!("the task has no container {container}")));
+        };
+        let overrides = task.overrides.as_deref();
+        let mut secrets = self.all(&wanted(container, overrides), places)?;
+        for file in container.docker_options.iter().flat_map(|options| &options.files) {
+            let part = |id: &String| self.open(reference::resolve_credentials(id, &places.of(id)));
+            secrets
+                .insert(file.path().to_owned(), file.secret_ids.iter().map(part).collect::<Result<_, _>>()?);
+        }
+        Ok(pb::GetContainerSecretsResponse {
+            file_variables: file_variables(files(container, overrides), |file| {
+                self.open(reference::resolve_file(file.value(), &places.of(file.value())))
+            })?,
+            secrets,
+            log_options: self.all(&named(container.log_configuration.as_ref()), places)?,
+            registry: self.registry(container, places)?,
+        })
+    }
+
+    fn all(&self, secrets: &[ecs::Secret], places: &Places) -> Result<BTreeMap<String, String>, Status> {
+        let open = |secret: &ecs::Secret| {
+            let value =
+                self.open(reference::resolve(secret.value_from(), &places.of(secret.value_from())))?;
+            Ok((secret.name().to_owned(), value))
+        };
+        secrets.iter().map(open).collect()
+    }
+
+    fn registry(
+        &self,
+        container: &ecs::ContainerDefinition,
+        places: &Places,
+    ) -> Result<Option<pb::RegistryCredentials>, Status> {
+        let Some(credentials) = &container.repository_credentials else { return Ok(None) };
+        let named = credentials.credentials_parameter();
+        let document = self.open(reference::resolve_credentials(named, &places.of(named)))?;
+        let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
+        let member = |name: &str| document[name].as_str().map(str::to_owned);
+        match (member("username"), member("password")) {
+            (Some(username), Some(password)) => Ok(Some(pb::RegistryCredentials { username, password })),
+            _ => Err(failed(&format!(
+                "unable to retrieve secret from asm: {named} is no JSON document with username and password"
+            ))),
+        }
+    }
+
+    fn open(&self, value: Result<Value, String>) -> Result<String, Status> {
+        let value = value.map_err(|text| failed(&text))?;
+        let text = self.unseal(&value.seal, &value.sealed).map_err(|error| failed(&error.message))?;
+        let Some(key) = value.json_key else { return Ok(text) };
+        let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        match &document[key.as_str()] {
+            serde_json::Value::String(text) => Ok(text.clone()),
+            serde_json::Value::Null => Err(failed(&format!(
+                "unable to retrieve secret from asm: retrieved secret from Secrets Manager did not contain json key {key}"
+            ))),
+            other => Ok(other.to_string()),
+        }
+    }
+}
+
+fn change<'a>(
+    container: &ecs::ContainerDefinition,
+    overrides: Option<&'a ecs::TaskOverride>,
+) -> Option<&'a ecs::ContainerOverride> {
+    overrides?.container_overrides.iter().find(|change| change.name() == container.name())
+}
+
+/// The secrets of a container, without those in whose place the task's overrides put a value: somebody typed that for this
+/// task.
+fn wanted(container: &ecs::ContainerDefinition, overrides: Option<&ecs::TaskOverride>) -> Vec<ecs::Secret> {
+    let typed = change(container, overrides).map(|change| &*change.environment).unwrap_or_default();
+    let is_typed = |secret: &&ecs::Secret| typed.iter().any(|pair| pair.name() == secret.name());
+    container.secrets.iter().filter(|secret| !is_typed(secret)).cloned().collect()
+}
+
+/// The files of the task's overrides, or those of the definition when there are none.
+fn files<'a>(
+    container: &'a ecs::ContainerDefinition,
+    overrides: Option<&'a ecs::TaskOverride>,
+) -> &'a [ecs::EnvironmentFile] {
+    change(container, overrides)
+        .map(|change| &*change.environment_files)
+        .filter(|files| !files.is_empty())
+        .unwrap_or(&container.environment_files)
+}
+
+fn named(log: Option<&ecs::LogConfiguration>) -> Vec<ecs::Secret> {
+    log.map(|log| log.secret_options.clone()).unwrap_or_default()
+}
+
+fn failed(text: &str) -> Status {
+    Status::new(Code::FailedPrecondition, format!("{FAILED}: {text}"))
+}
+
+/// What files say together: in one file the last of equal names counts, of several files the first that has the name.
+fn file_variables(
+    files: &[ecs::EnvironmentFile],
+    read: impl Fn(&ecs::EnvironmentFile) -> Result<String, Status>,
+) -> Result<BTreeMap<String, String>, Status> {
+    let mut all = BTreeMap::new();
+    for file in files {
+        let variables: BTreeMap<_, _> = environment_file::parse(&read(file)?).into_iter().collect();
+        for (name, value) in variables {
+            all.entry(name).or_insert(value);
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_typed_for_a_task_stands_in_the_place_of_a_secret() {
+        let secret =
+            |name: &str| ecs::Secret { name: Some(name.to_owned()), value_from: Some("db".to_owned()) };
+        let container = ecs::ContainerDefinition {
+            name: Some("web".to_owned()),
+            secrets: vec![secret("DATABASE_URL"), secret("KEY")],
+            ..Default::default()
+        };
+        let typed =
+            ecs::KeyValuePair { name: Some("DATABASE_URL".to_owned()), value: Some("staging".to_owned()) };
+        let overrides = |name: &str| ecs::TaskOverride {
+            container_overrides: vec![ecs::ContainerOverride {
+                name: Some(name.to_owned()),
+                environment: vec![typed.clone()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert_eq!(wanted(&container, Some(&overrides("web"))), [secret("KEY")]);
+        assert_eq!(wanted(&container, Some(&overrides("other"))).len(), 2);
+        assert_eq!(wanted(&container, None).len(), 2);
+    }
+
+    #[test]
+    fn the_last_of_equal_names_counts_in_a_file_and_the_first_file_that_has_it() {
+        let file = |text: &str| ecs::EnvironmentFile { value: Some(text.to_owned()), ..Default::default() };
+        let files = [file("A=1\nB=1\nA=2"), file("A=3\nC=3")];
+        let found = file_variables(&files, |file| Ok(file.value().to_owned())).unwrap();
+        let expected = [("A", "2"), ("B", "1"), ("C", "3")];
+        assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    }
+
+    #[test]
+    fn files_of_an_override_are_there_instead_of_those_of_the_definition() {
+        let file = |name: &str| ecs::EnvironmentFile {
+            value: Some(name.to_owned()),
+            ..ecs::EnvironmentFile::default()
+        };
+        let container = ecs::ContainerDefinition {
+            name: Some("web".to_owned()),
+            environment_files: vec![file("a"), file("b")],
+            ..Default::default()
+        };
+        let overrides = |name: &str, environment_files: Vec<ecs::EnvironmentFile>| ecs::TaskOverride {
+            container_overrides: vec![ecs::ContainerOverride {
+                name: Some(name.to_owned()),
+                environment_files,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert_eq!(files(&container, None).len(), 2);
+        assert_eq!(files(&container, Some(&overrides("web", vec![]))).len(), 2);
+        assert_eq!(files(&container, Some(&overrides("db", vec![file("c")]))).len(), 2);
+        assert_eq!(files(&container, Some(&overrides("web", vec![file("c")]))), [file("c")]);
+    }
+}

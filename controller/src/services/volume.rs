@@ -1,0 +1,159 @@
+//! Persistent volumes: the handlers.
+//!
+//! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in [`Worker`].
+
+use berth_model::core::error::ApiError;
+use berth_model::state::{State, View};
+use berth_model::validate::{Accepted, Admission};
+use berth_model::volume::{Command, validate};
+use berth_proto::agent::v1::volume_access::Action;
+use berth_proto::volume::v1 as pb;
+use berth_proto::volume::v1::volumes_server::Volumes;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use self::access::Failure;
+use self::operation::Job;
+use crate::api::error::{Error, IntoStatus as _};
+use crate::api::handlers::{Answer, Handlers, InCluster};
+use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+
+mod access;
+mod operation;
+mod render;
+mod worker;
+
+pub(crate) use worker::Worker;
+
+type Stream<T> = BoxStream<'static, Result<T, Status>>;
+
+macro_rules! in_cluster {
+    ($($request:ident),+) => {
+        $(impl InCluster for pb::$request {
+            fn cluster(&self) -> Option<&str> {
+                Some(&self.cluster)
+            }
+        })+
+    };
+}
+
+in_cluster!(
+    DescribeVolumesRequest,
+    MoveVolumeRequest,
+    ReleaseVolumeRequest,
+    DeleteVolumeRequest,
+    CancelVolumeOperationRequest,
+    BackupVolumeRequest,
+    RestoreVolumeRequest
+);
+
+impl Volumes for Handlers {
+    type BackupVolumeStream = Stream<pb::ArchiveChunk>;
+    type RestoreVolumeStream = Stream<pb::VolumesResponse>;
+
+    async fn describe_volumes(
+        &self,
+        request: Request<pb::DescribeVolumesRequest>,
+    ) -> Answer<pb::VolumesResponse> {
+        self.read(request, |request, view| Ok(render::volumes(validate::describe(request, view)?, view)))
+            .await
+    }
+
+    async fn move_volume(&self, request: Request<pb::MoveVolumeRequest>) -> Answer<pb::VolumesResponse> {
+        self.change(request, validate::start_move, changed).await
+    }
+
+    async fn release_volume(
+        &self,
+        request: Request<pb::ReleaseVolumeRequest>,
+    ) -> Answer<pb::VolumesResponse> {
+        self.change(request, validate::release, changed).await
+    }
+
+    async fn delete_volume(&self, request: Request<pb::DeleteVolumeRequest>) -> Answer<pb::VolumesResponse> {
+        self.change(request, validate::delete, changed).await
+    }
+
+    async fn cancel_volume_operation(
+        &self,
+        request: Request<pb::CancelVolumeOperationRequest>,
+    ) -> Answer<pb::VolumesResponse> {
+        self.change(request, validate::cancel, changed).await
+    }
+
+    async fn backup_volume(
+        &self,
+        request: Request<pb::BackupVolumeRequest>,
+    ) -> Answer<Self::BackupVolumeStream> {
+        let slot = self.shared().load.open_stream()?;
+        let archive = if request.get_ref().live {
+            let found = self.read(request, |request, view| {
+                let volume = validate::find(&request.cluster, &request.name, view)?;
+                Ok((validate::connected_host(volume, view)?, volume.clone()))
+            });
+            let (host, volume) = found.await?.into_inner();
+            access::open(self.shared(), host, &volume, Action::ExportLive, stream::pending().boxed())
+        } else {
+            let job = begin(self, request, validate::backup).await?;
+            let (sender, chunks) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
+            let failure = stream::once(async move { job.backup(sender).await })
+                .filter_map(|ended| async { ended.err().map(Err) });
+            stream::select(ReceiverStream::new(chunks).map(Ok), failure).boxed()
+        };
+        let chunks = archive.map_err(status).map_ok(move |data| {
+            let _held = &slot;
+            pb::ArchiveChunk { data }
+        });
+        Ok(Response::new(chunks.boxed()))
+    }
+
+    async fn restore_volume(
+        &self,
+        request: Request<Streaming<pb::RestoreVolumeRequest>>,
+    ) -> Answer<Self::RestoreVolumeStream> {
+        let slot = self.shared().load.open_stream()?;
+        let (metadata, extensions, mut messages) = request.into_parts();
+        let first = tokio::time::timeout(access::TIMEOUT, messages.message()).await.unwrap_or(Ok(None))?;
+        let first = first
+            .ok_or_else(|| ApiError::invalid("The first message must name the volume.").into_status())?;
+        let job =
+            begin(self, Request::from_parts(metadata, extensions, first.clone()), validate::restore).await?;
+        let rest = tokio_stream::StreamExt::timeout(messages, access::TIMEOUT).map(|message| match message {
+            Ok(Ok(message)) => Ok(message.data),
+            Ok(Err(_)) | Err(_) => Err(Failure::Permanent("The upload was interrupted.".to_owned())),
+        });
+        let archive = stream::iter([Ok(first.data)]).chain(rest).boxed();
+        let restored = stream::once(async move {
+            let _slot = slot;
+            job.restore(archive).await.map_err(status)?;
+            let view = job.view();
+            Ok(render::volumes(job.volumes(&view), &view))
+        });
+        Ok(Response::new(restored.boxed()))
+    }
+}
+
+async fn begin<Q: InCluster>(
+    handlers: &Handlers,
+    request: Request<Q>,
+    validate: fn(&Q, &State, &mut Admission) -> Accepted<Command>,
+) -> Result<Job, Status> {
+    let begun = handlers.change(request, validate, |command, view| {
+        let volume = command.names.first().and_then(|name| view.volume(&command.cluster, name));
+        volume
+            .and_then(|volume| Job::of(handlers.shared(), view, volume))
+            .ok_or(Error::Vanished("the operation"))
+    });
+    Ok(begun.await?.into_inner())
+}
+
+fn changed(command: Command, view: &View) -> Result<pb::VolumesResponse, Error> {
+    Ok(render::volumes(command.names.iter().filter_map(|name| view.volume(&command.cluster, name)), view))
+}
+
+fn status(failure: Failure) -> Status {
+    ApiError::client(failure.to_string()).into_status()
+}

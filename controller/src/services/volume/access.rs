@@ -1,0 +1,109 @@
+//! One request to an agent about a volume, as a stream of bytes in each direction.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::id::InstanceId;
+use berth_model::volume::Volume;
+use berth_proto::agent::v1 as agent;
+use berth_proto::agent::v1::conduit_input::Input;
+use berth_proto::agent::v1::conduit_target::Target;
+use berth_proto::agent::v1::volume_access::Action;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::api::handlers::Shared;
+use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
+
+/// How long an agent or a client may be silent. An agent that is working sends a heartbeat every few seconds.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+/// How much of an agent's error output is stored.
+const ERROR_BYTES: usize = 1_000;
+
+/// Bytes, and the failure that ends them early.
+pub(super) type Bytes = BoxStream<'static, Result<Vec<u8>, Failure>>;
+
+/// Why a step of an operation failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    /// A retry may succeed.
+    #[error("{0}")]
+    Temporary(String),
+    #[error("{0}")]
+    Permanent(String),
+}
+
+/// Sends `input` to an action on a host's copy of a volume, and returns the output. Dropping that cancels the action.
+pub(super) fn open(
+    shared: &Arc<Shared>,
+    host: InstanceId,
+    volume: &Volume,
+    action: Action,
+    input: Bytes,
+) -> Bytes {
+    let (conduits, request) = (Arc::clone(&shared.parts.conduits), request(shared, volume, action));
+    let subject = format!("Volume {} on container instance {host}", volume.name);
+    let output = async_stream::try_stream! {
+        let temporary = |why: &str| Failure::Temporary(format!("{subject}: {why}"));
+        let (sender, receiver) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
+        let opened = timeout(TIMEOUT, conduits.open(host, request, receiver)).await;
+        let outputs = opened.ok().and_then(Result::ok).ok_or_else(|| temporary("the agent is not connected"))?;
+        let outputs = outputs.chain(stream::iter([Err(tonic::Status::unavailable("the connection was closed"))]));
+        let outputs = outputs.map(|output| output.map_err(|status| temporary(status.message())));
+        let mut outputs = std::pin::pin!(stream::select(outputs, stream::once(feed(input, sender)).map(Err)));
+        let mut errors = Vec::new();
+        loop {
+            let output = timeout(TIMEOUT, outputs.next()).await.ok().flatten();
+            let output = output.ok_or_else(|| temporary("the agent does not respond"))??;
+            if !output.error.is_empty() {
+                Err(temporary(&output.error))?;
+            }
+            match output.exit_code {
+                Some(0) => break,
+                Some(code) => {
+                    let why = String::from_utf8_lossy(&errors).trim().replace('\n', "; ");
+                    Err(Failure::Permanent(format!("{subject}: {why} (exit code {code})")))?;
+                }
+                None if output.source() != agent::LogSource::Stderr => yield output.bytes,
+                None => {
+                    errors.extend(output.bytes.trim_ascii_start());
+                    errors.truncate(ERROR_BYTES);
+                }
+            }
+        }
+    };
+    output.boxed()
+}
+
+/// Returns only if the input fails. Dropping the sender would tell the agent that the request was abandoned.
+async fn feed(mut input: Bytes, sender: mpsc::Sender<agent::ConduitInput>) -> Failure {
+    loop {
+        let next = match input.next().await {
+            Some(Ok(bytes)) => Input::Bytes(bytes),
+            Some(Err(failure)) => return failure,
+            None => Input::End(true),
+        };
+        let is_last = matches!(next, Input::End(_));
+        if sender.send(agent::ConduitInput { input: Some(next) }).await.is_err() || is_last {
+            return std::future::pending().await;
+        }
+    }
+}
+
+fn request(shared: &Shared, volume: &Volume, action: Action) -> agent::OpenConduit {
+    let volume = agent::PersistentVolume {
+        cluster: volume.cluster.to_string(),
+        name: volume.name.clone(),
+        source: Some(volume.source.to_message()),
+        epoch: volume.active_operation().map_or(volume.epoch, |operation| operation.epoch),
+        must_exist: volume.has_data,
+    };
+    let target = Target::Volume(agent::VolumeAccess { volume: Some(volume), action: action.into() });
+    agent::OpenConduit {
+        request_id: format!("{:032x}", shared.parts.entropy.u128()),
+        target: Some(agent::ConduitTarget { target: Some(target) }),
+        ..agent::OpenConduit::default()
+    }
+}

@@ -1,0 +1,290 @@
+//! Carrying out a move, backup, restore or deletion. Each step is in the log before the next begins, and may be repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::core::id::{InstanceId, Region};
+use berth_model::state::{State, View};
+use berth_model::volume::{self, Kind, Operation, Phase, Progress, Source, Step, Volume, view};
+use berth_proto::agent::v1::volume_access::Action;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use super::access::{self, Bytes, Failure};
+use crate::api::ProposeError;
+use crate::api::handlers::Shared;
+
+/// How often progress is recorded, which also shows the leader that the operation is alive.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(200);
+/// How long tasks may take to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The waits before retries. Together they outlast a leader election and an agent's reconnection.
+const RETRY_SECONDS: [u64; 4] = [1, 2, 4, 8];
+
+/// An operation that this controller works on.
+pub(super) struct Job {
+    shared: Arc<Shared>,
+    region: Option<Region>,
+    /// The operation and its volumes, as they were when the job began.
+    operation: Operation,
+    volumes: Vec<Volume>,
+    progress: Arc<Mutex<Progress>>,
+}
+
+// === impl Job ===
+
+impl Job {
+    /// The job for a volume's operation in progress.
+    pub(super) fn of(shared: &Arc<Shared>, view: &State, volume: &Volume) -> Option<Self> {
+        let operation = volume.active_operation()?.clone();
+        let all = view.volumes_in(&volume.cluster);
+        let volumes =
+            all.filter(|it| it.active_operation().is_some_and(|it| it.id == operation.id)).cloned().collect();
+        Some(Self {
+            shared: Arc::clone(shared),
+            region: view.region().cloned(),
+            operation,
+            volumes,
+            progress: Arc::default(),
+        })
+    }
+
+    pub(super) fn view(&self) -> View {
+        self.shared.parts.consensus.view().in_region(self.region.as_ref())
+    }
+
+    /// Its volumes as they are in this view.
+    pub(super) fn volumes<'a>(&'a self, view: &'a State) -> impl Iterator<Item = &'a Volume> {
+        self.volumes.iter().filter_map(|volume| view.volume(&volume.cluster, &volume.name))
+    }
+
+    /// Does the leader's part: a move or deletion, or the end of a backup or restore whose client is gone.
+    pub(super) async fn resume(&self) -> Result<(), Failure> {
+        match self.operation.kind {
+            Kind::Move => self.supervise(Box::pin(self.move_all())).await,
+            Kind::Delete => self.supervise(Box::pin(self.delete())).await,
+            // The files have been replaced already.
+            Kind::Restore if self.operation.phase >= Phase::Verified => {
+                self.supervise(Box::pin(self.bind_restored())).await
+            }
+            Kind::Backup | Kind::Restore => {
+                self.record(Step::Fail("The client or its controller disconnected.".to_owned())).await
+            }
+        }
+    }
+
+    pub(super) async fn backup(&self, client: mpsc::Sender<Vec<u8>>) -> Result<(), Failure> {
+        self.supervise(Box::pin(async {
+            self.await_stop().await?;
+            let mut archive =
+                self.count(self.open(self.operation.to, &self.volumes[0], Action::Export, no_input()));
+            while let Some(bytes) = archive.try_next().await? {
+                client
+                    .send(bytes)
+                    .await
+                    .map_err(|_| Failure::Permanent("The client disconnected.".to_owned()))?;
+            }
+            Ok(String::new())
+        }))
+        .await
+    }
+
+    pub(super) async fn restore(&self, archive: Bytes) -> Result<(), Failure> {
+        self.supervise(Box::pin(async {
+            self.await_stop().await?;
+            let Operation { from, to, .. } = self.operation;
+            let action = if from == Some(to) { Action::Replace } else { Action::Import };
+            let checksum = self.call(to, &self.volumes[0], action, self.count(archive)).await?;
+            self.record(Step::Verify(checksum)).await?;
+            self.bind_restored().await
+        }))
+        .await
+    }
+
+    async fn bind_restored(&self) -> Result<String, Failure> {
+        self.record(Step::Rebind).await?;
+        let old = self.operation.from.filter(|from| *from != self.operation.to);
+        Ok(old
+            .map(|old| format!("The previous data remains on container instance {old}."))
+            .unwrap_or_default())
+    }
+
+    async fn delete(&self) -> Result<String, Failure> {
+        self.await_stop().await?;
+        retry(|| self.call(self.operation.to, &self.volumes[0], Action::Remove, no_input())).await
+    }
+
+    async fn move_all(&self) -> Result<String, Failure> {
+        let from = self
+            .operation
+            .from
+            .ok_or_else(|| Failure::Permanent("The volume has no instance.".to_owned()))?;
+        if self.operation.phase < Phase::CleaningUp {
+            self.await_stop().await?;
+            for volume in self
+                .volumes
+                .iter()
+                .filter(|it| it.active_operation().is_some_and(|it| it.phase < Phase::Verified))
+            {
+                let before = *self.progress.lock();
+                let checksum = retry(|| self.copy(volume, from, before)).await?;
+                self.record_for(std::slice::from_ref(volume), Step::Verify(checksum)).await?;
+            }
+            self.record(Step::Rebind).await?;
+        }
+        let (view, mut warnings) = (self.view(), Vec::new());
+        for volume in self.volumes(&view) {
+            let Some(operation) = volume.active_operation().filter(|it| it.id == self.operation.id) else {
+                continue;
+            };
+            // Without a copy, the source is the only data there is.
+            let action = if operation.checksum.is_empty() { Action::Retire } else { Action::Remove };
+            match (retry(|| self.call(from, volume, action, no_input())).await, &volume.source) {
+                (Err(failure), _) => warnings.push(format!("The old copy was not removed. {failure}.")),
+                (Ok(_), Source::Path(path)) if action == Action::Remove => {
+                    warnings.push(format!("The old copy remains at {path} on container instance {from}."));
+                }
+                (Ok(_), _) => {}
+            }
+        }
+        Ok(warnings.join(" "))
+    }
+
+    /// Copies a volume to the target and returns the checksum, which is empty if there was nothing to copy.
+    async fn copy(&self, volume: &Volume, from: InstanceId, before: Progress) -> Result<String, Failure> {
+        let to = self.operation.to;
+        let probe = |host| self.call(host, volume, Action::Probe, no_input());
+        let (source, target) = futures::try_join!(probe(from), probe(to))?;
+        let Some((storage, size)) = source.split_once(' ') else {
+            let missing =
+                format!("The data of volume {} is missing on container instance {from}.", volume.name);
+            return if volume.has_data { Err(Failure::Permanent(missing)) } else { Ok(String::new()) };
+        };
+        // Agents on one machine see the same files.
+        if target.split(' ').next() == Some(storage) {
+            return self.call(to, volume, Action::Adopt, no_input()).await;
+        }
+        let total_bytes = before.total_bytes.saturating_add(size.parse().unwrap_or(0));
+        *self.progress.lock() = Progress { total_bytes, ..before };
+        self.call(to, volume, Action::Import, self.count(self.open(from, volume, Action::Export, no_input())))
+            .await
+    }
+
+    /// Runs the work until it ends or the operation is cancelled, and records the result. The work returns its warnings.
+    async fn supervise(&self, work: impl Future<Output = Result<String, Failure>>) -> Result<(), Failure> {
+        let heartbeats = async {
+            loop {
+                sleep(HEARTBEAT).await;
+                if let Err(cancelled @ Failure::Permanent(_)) = self.heartbeat().await {
+                    return cancelled;
+                }
+            }
+        };
+        let ended = tokio::select! {
+            // Not cancel-safe, and need not be: either ends the job.
+            ended = work => ended,
+            cancelled = heartbeats => return Err(cancelled),
+        };
+        self.heartbeat().await?;
+        match ended {
+            Ok(warnings) => self.record(Step::Finish(warnings)).await,
+            Err(failure) => self.record(Step::Fail(failure.to_string())).await.and(Err(failure)),
+        }
+    }
+
+    async fn heartbeat(&self) -> Result<(), Failure> {
+        let progress = *self.progress.lock();
+        self.record(Step::Heartbeat(progress)).await
+    }
+
+    async fn await_stop(&self) -> Result<(), Failure> {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        loop {
+            let view = self.view();
+            if self.volumes(&view).all(|volume| view::is_quiet(&view, volume)) {
+                return self.record(Step::Copy).await;
+            }
+            let is_lost =
+                !self.operation.from.and_then(|id| view.instance(id)).is_some_and(|it| it.connected);
+            if is_lost || Instant::now() >= deadline {
+                let why = if is_lost { "their container instance was lost" } else { "the wait timed out" };
+                return Err(Failure::Permanent(format!(
+                    "The volume's tasks were not observed to stop: {why}."
+                )));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn record(&self, step: Step) -> Result<(), Failure> {
+        self.record_for(&self.volumes, step).await
+    }
+
+    async fn record_for(&self, volumes: &[Volume], step: Step) -> Result<(), Failure> {
+        let command = Command::Volume(Box::new(volume::Command {
+            cluster: self.volumes[0].cluster.clone(),
+            names: volumes.iter().map(|volume| volume.name.clone()).collect(),
+            action: volume::Action::Advance(self.operation.id, step),
+        }));
+        retry(|| async {
+            match self.shared.parts.consensus.propose(command.clone().in_region(self.region.as_ref())).await {
+                Ok((revision, _)) => self
+                    .shared
+                    .caught_up(revision)
+                    .await
+                    .map(drop)
+                    .map_err(|error| Failure::Temporary(error.to_string())),
+                Err(ProposeError::Rejected(rejection)) => Err(Failure::Permanent(rejection.to_string())),
+                Err(error) => Err(Failure::Temporary(error.to_string())),
+            }
+        })
+        .await
+    }
+
+    fn open(&self, host: InstanceId, volume: &Volume, action: Action, input: Bytes) -> Bytes {
+        access::open(&self.shared, host, volume, action, input)
+    }
+
+    /// Runs an action whose output is one line.
+    async fn call(
+        &self,
+        host: InstanceId,
+        volume: &Volume,
+        action: Action,
+        input: Bytes,
+    ) -> Result<String, Failure> {
+        const LINE_BYTES: usize = 256;
+        let (mut output, mut line) = (self.open(host, volume, action, input), Vec::new());
+        while let Some(bytes) = output.try_next().await? {
+            line.extend(bytes);
+            line.truncate(LINE_BYTES);
+        }
+        Ok(String::from_utf8_lossy(&line).into_owned())
+    }
+
+    fn count(&self, bytes: Bytes) -> Bytes {
+        let progress = Arc::clone(&self.progress);
+        bytes.inspect_ok(move |chunk| progress.lock().copied_bytes += chunk.len() as u64).boxed()
+    }
+}
+
+fn no_input() -> Bytes {
+    stream::pending().boxed()
+}
+
+async fn retry<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> F) -> Result<T, Failure> {
+    for seconds in RETRY_SECONDS {
+        match attempt().await {
+            Err(Failure::Temporary(reason)) => {
+                tracing::info!(reason, "retrying a step of a volume operation")
+            }
+            ended => return ended,
+        }
+        sleep(Duration::from_secs(seconds)).await;
+    }
+    attempt().await
+}

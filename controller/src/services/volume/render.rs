@@ -1,0 +1,62 @@
+//! Volumes as the API returns them.
+
+use berth_model::core::id::ServiceKey;
+use berth_model::ecs::service::ServiceStatus;
+use berth_model::state::State;
+use berth_model::volume::{Operation, Volume, view};
+use berth_proto::volume::v1 as pb;
+
+pub(super) fn volumes<'a>(
+    volumes: impl IntoIterator<Item = &'a Volume>,
+    view: &State,
+) -> pb::VolumesResponse {
+    pb::VolumesResponse { volumes: volumes.into_iter().map(|one| volume(one, view)).collect() }
+}
+
+fn volume(volume: &Volume, view: &State) -> pb::Volume {
+    let cluster = &volume.cluster;
+    let host = volume.host.and_then(|id| view.instance(id));
+    let status = if volume.active_operation().is_some() {
+        "BUSY"
+    } else if volume.host.is_none() {
+        "RELEASED"
+    } else if !host.is_some_and(|host| host.has_agent()) {
+        "UNREACHABLE"
+    } else if view::users(view, volume).next().is_some() {
+        "IN_USE"
+    } else {
+        "AVAILABLE"
+    };
+    let services = volume.services.iter().filter(|name| {
+        let service = view.service(&ServiceKey { cluster: cluster.clone(), name: (*name).clone() });
+        let service = service.filter(|service| service.status == ServiceStatus::Active);
+        service.is_some_and(|service| {
+            view::claims_of(view, service).iter().any(|claim| claim.name == volume.name)
+        })
+    });
+    let writers = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
+    let arn = |id| view.instance_arn(id, cluster);
+    let operation = |operation: &Operation| pb::VolumeOperation {
+        id: format!("{:016x}", operation.id),
+        r#type: operation.kind.as_str().to_uppercase(),
+        status: operation.phase.as_str().to_owned(),
+        source_instance_arn: operation.from.map(arn).unwrap_or_default(),
+        target_instance_arn: arn(operation.to),
+        copied_bytes: operation.progress.copied_bytes,
+        total_bytes: operation.progress.total_bytes,
+        checksum: operation.checksum.clone(),
+        message: operation.message.clone(),
+        updated_at: Some(operation.updated_at.to_message()),
+    };
+    pb::Volume {
+        name: volume.name.clone(),
+        status: status.to_owned(),
+        container_instance_arn: volume.host.map(arn).unwrap_or_default(),
+        host_name: host.map(|host| host.spec.ec2_instance_id().to_owned()).unwrap_or_default(),
+        source: volume.source.as_str().to_owned(),
+        services: services.map(ToString::to_string).collect(),
+        writers: writers.map(|(task, _)| view.scope().task(cluster, task.id)).collect(),
+        created_at: Some(volume.created_at.to_message()),
+        operation: volume.operation.as_ref().map(operation),
+    }
+}

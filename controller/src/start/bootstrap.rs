@@ -1,0 +1,140 @@
+//! How a controller comes to a cluster: it begins one, with what that is born with, or joins the one that is there.
+
+use std::time::Duration;
+
+use berth_model::command::{Bootstrap, Command};
+use berth_model::core::arn::Scope;
+use berth_model::core::id::Ids;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::validate::cluster;
+use berth_model::elbv2::address::Pool;
+use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_model::state::View;
+use berth_model::validate::Admission;
+use berth_process::clock::Clock;
+use berth_process::entropy::Entropy;
+use berth_process::identity::{self, ClusterIdentity};
+use berth_proto::ecs::v1::CreateClusterRequest;
+
+use super::Error;
+use crate::api::auth::SealingKey;
+use crate::config::Config;
+use crate::proposer::ProposeError;
+use crate::raft::Consensus;
+use crate::raft::consensus::ReadError;
+
+/// Between two attempts to write what a new cluster is born with. Each waits for a leader on its own.
+const BIRTH_PAUSE: Duration = Duration::from_millis(100);
+
+/// Begins a cluster or joins one, unless this controller is in one.
+pub(super) async fn enter(
+    config: &Config,
+    identity: &ClusterIdentity,
+    consensus: &Consensus,
+    (clock, entropy): (&Clock, &Entropy),
+) -> Result<(), Error> {
+    if let Some(others) = consensus.joining() {
+        let members = consensus.join(others).await;
+        tracing::info!(
+            controllers = members.len(),
+            "this controller takes part in the cluster that is there"
+        );
+        return Ok(());
+    }
+    if config.bootstrap {
+        consensus.bootstrap().await.map_err(Error::Bootstrap)?;
+        return give_birth(identity, consensus, clock, entropy).await;
+    }
+    if !config.join.is_empty() && !consensus.is_voter(consensus.id()) {
+        let members = consensus.join(&config.join).await;
+        tracing::info!(controllers = members.len(), "this controller takes part");
+    }
+    Ok(())
+}
+
+/// Writes what a new cluster is born with, unless the cluster has it. Waits for a majority as long as it takes: the flag
+/// may still be set when a cluster that is years old starts again, one controller at a time.
+async fn give_birth(
+    identity: &ClusterIdentity,
+    consensus: &Consensus,
+    clock: &Clock,
+    entropy: &Entropy,
+) -> Result<(), Error> {
+    loop {
+        let failure = match consensus.linearize().await {
+            Ok(view) if view.cluster_id() == identity.cluster_id => return Ok(()),
+            Ok(view) => match be_born(&view, identity, consensus, clock, entropy).await {
+                Ok(()) => return Ok(()),
+                // Known to be refused: trying again changes nothing.
+                Err(Error::Birth(refused @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. }))) => {
+                    return Err(Error::Birth(refused));
+                }
+                Err(Error::Birth(failure)) => failure.to_string(),
+                Err(other) => return Err(other),
+            },
+            Err(ReadError::Stopping) => return Ok(()),
+            Err(failure) => failure.to_string(),
+        };
+        tracing::info!(reason = failure, "waiting for a majority of the controllers");
+        tokio::time::sleep(BIRTH_PAUSE).await;
+    }
+}
+
+/// Identity and keys come last: a cluster that has them has everything.
+async fn be_born(
+    view: &View,
+    identity: &ClusterIdentity,
+    consensus: &Consensus,
+    clock: &Clock,
+    entropy: &Entropy,
+) -> Result<(), Error> {
+    let now = Timestamp::from_unix_ms(clock.unix_ms());
+    let bootstrap = bootstrap(identity, now, entropy)?;
+    let proposer = consensus.proposer();
+    if let Some(create) = default_cluster(view, now) {
+        proposer.propose(create).await.map_err(Error::Birth)?;
+    }
+    proposer.propose(Command::Bootstrap(bootstrap)).await.map_err(Error::Birth)?;
+    Ok(())
+}
+
+/// Makes the cluster that is meant when none is named, as anybody's call would.
+fn default_cluster(view: &View, now: Timestamp) -> Option<Command> {
+    let mut admission = Admission {
+        now,
+        ids: Ids::from_seed(0),
+        principal: String::new(),
+        traceparent: None,
+        pool: Pool::default(),
+        domain: String::new(),
+        has_issuer: false,
+    };
+    let (name, create) = cluster::create(&CreateClusterRequest::default(), view, &mut admission).ok()?;
+    view.cluster(&name).is_none().then_some(create)
+}
+
+fn bootstrap(identity: &ClusterIdentity, now: Timestamp, entropy: &Entropy) -> Result<Bootstrap, Error> {
+    let sealing_key = SealingKey::from_hex(&identity.sealing_key_hex)?;
+    let key = |key: &identity::AccessKey, role| AccessKey {
+        id: key.access_key_id.clone(),
+        sealed_secret: sealing_key.seal(&key.access_key_id, &key.secret_access_key, entropy),
+        role,
+        created_at: now,
+        status: KeyStatus::Active,
+        last_used_at: None,
+        description: String::new(),
+    };
+    Ok(Bootstrap {
+        cluster_id: identity.cluster_id.clone(),
+        scope: Scope {
+            partition: identity.partition.clone(),
+            region: identity.region.clone(),
+            account: identity.account.clone(),
+        },
+        keys: vec![
+            key(&identity.admin_key, Role::Admin),
+            key(&identity.agent_key, Role::Agent),
+            key(&identity.peer_key, Role::Peer),
+        ],
+    })
+}

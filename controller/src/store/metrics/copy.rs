@@ -1,0 +1,112 @@
+//! What a controller missed while it was away, asked of the others.
+
+use std::time::Duration;
+
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::core::time::Timestamp;
+use berth_process::clock::Clock;
+use berth_proto::peer::v1 as peer;
+use tokio::time::{sleep, timeout};
+
+use super::chunk::{self, MINUTES, Minutes};
+use super::key::Key;
+use super::{KEPT, MetricStore, Mode, minute};
+use crate::limits::COPIED_METRICS;
+use crate::raft::Consensus;
+
+/// How often it is asked for the newest block: who was cut off for a moment lacks some of it.
+const PERIOD: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How soon it is tried again when nobody answers.
+const RETRY: Duration = Duration::from_secs(15);
+
+/// Asks for all that others have and this controller lacks, and then again and again for the newest.
+pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
+    let block = || minute(Timestamp::from_unix_ms(clock.unix_ms())) / MINUTES;
+    let oldest = block().saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX) / MINUTES);
+    let mut next = store.lacks_from().unwrap_or(oldest).max(oldest);
+    loop {
+        let others: Vec<_> =
+            consensus.members().into_iter().filter(|member| member.id != consensus.id()).collect();
+        let mut is_answered = others.is_empty();
+        for other in others {
+            if is_answered {
+                break;
+            }
+            is_answered = store.copy(&consensus, &other.address, next).await.is_some();
+        }
+        match (is_answered, next < block()) {
+            (true, true) => next += 1,
+            (true, false) => sleep(PERIOD).await,
+            (false, _) => sleep(RETRY).await,
+        }
+    }
+}
+
+// === impl MetricStore ===
+
+impl MetricStore {
+    /// The first block that may not be whole: one that was damaged, or the last. None where nothing is known.
+    pub(super) fn lacks_from(&self) -> Option<u32> {
+        let head = self.0.head.lock();
+        let last = head.known.values().max().map(|last| last / MINUTES);
+        head.damaged.into_iter().chain(last).min()
+    }
+
+    /// Takes a block from another controller; nothing when it does not answer.
+    async fn copy(&self, consensus: &Consensus, address: &str, block: u32) -> Option<()> {
+        let mut request = peer::CopyMetricsRequest { block, after: Vec::new() };
+        loop {
+            let mut client = consensus.peer_at(address);
+            let page = timeout(PATIENCE, client.copy_metrics(request.clone())).await.ok()?.ok()?.into_inner();
+            let last = page.chunks.last().map(|chunk| chunk.key.clone());
+            for taken in &page.chunks {
+                let minutes = chunk::decode(&taken.minutes).ok();
+                if let Some((key, minutes)) = Key::decode(&taken.key).zip(minutes) {
+                    self.complete(&key, block, minutes);
+                }
+            }
+            match last.filter(|_| page.is_partial) {
+                Some(last) => request.after = last,
+                None => return Some(()),
+            }
+        }
+    }
+
+    /// Adds minutes that are not known, or of which less is.
+    pub(super) fn complete(&self, key: &Key, block: u32, minutes: Minutes) {
+        let first = block * MINUTES;
+        let known = self.minutes(key, first, first + MINUTES);
+        let is_more =
+            |minute: &u32, stats: &Stats| known.get(minute).is_none_or(|known| known.count < stats.count);
+        let mut head = self.0.head.lock();
+        for (at, stats) in minutes {
+            let minute = first + at;
+            if is_more(&minute, &stats) {
+                head.put(key, minute, stats, Mode::Replace);
+                head.unwritten.push((key.clone(), minute, stats));
+            }
+        }
+    }
+
+    /// A part of a block, for another controller.
+    pub(crate) fn page(&self, request: &peer::CopyMetricsRequest) -> peer::CopyMetricsResponse {
+        let first = request.block * MINUTES;
+        let mut keys: Vec<(Vec<u8>, Key)> = {
+            let head = self.0.head.lock();
+            let lasts = head.known.iter().filter(|(_, last)| **last >= first);
+            lasts.map(|(key, _)| (key.encode(), key.clone())).collect()
+        };
+        keys.retain(|(bytes, _)| *bytes > request.after);
+        keys.sort();
+        let is_partial = keys.len() > COPIED_METRICS;
+        keys.truncate(COPIED_METRICS);
+        let chunks = keys.into_iter().filter_map(|(bytes, key)| {
+            let minutes = self.minutes(&key, first, first + MINUTES);
+            let minutes: Minutes =
+                minutes.into_iter().map(|(minute, stats)| (minute - first, stats)).collect();
+            Some(peer::MetricChunk { key: bytes, minutes: chunk::encode(&minutes).ok()? })
+        });
+        peer::CopyMetricsResponse { chunks: chunks.collect(), is_partial }
+    }
+}

@@ -1,0 +1,155 @@
+//! What `/metrics` says of the metrics that are kept: the last whole minute of each, for a Prometheus to take along.
+
+use std::fmt::Write as _;
+
+use berth_model::cloudwatch::metric::{Statistic, Stats};
+use berth_model::core::time::Timestamp;
+use berth_process::clock::Clock;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
+
+use super::key::Key;
+use super::{MetricStore, minute};
+use crate::prometheus::NAMESPACE;
+
+/// What all of them are called.
+pub(super) const FAMILY: &str = "berth_metric";
+/// A metric of which nothing came for so many minutes is not there any more.
+const FRESH: u32 = 3;
+pub(super) const STATISTICS: [Statistic; 5] =
+    [Statistic::Average, Statistic::Sum, Statistic::Minimum, Statistic::Maximum, Statistic::SampleCount];
+/// Labels that are not dimensions.
+const OWN: [&str; 5] = ["region", "namespace", "metric", "unit", "statistic"];
+
+#[derive(Debug)]
+struct Exposed {
+    store: MetricStore,
+    clock: Clock,
+}
+
+/// Registers all metrics that are kept, as one family.
+pub fn register(registry: &mut Registry, store: MetricStore, clock: Clock) {
+    registry.register_collector(Box::new(Exposed { store, clock }));
+}
+
+// === impl Exposed ===
+
+impl Collector for Exposed {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let now = minute(Timestamp::from_unix_ms(self.clock.unix_ms()));
+        let latest = self.store.latest(now.saturating_sub(FRESH), now);
+        if latest.is_empty() {
+            return Ok(());
+        }
+        let help = "The last whole minute of each metric of CloudWatch";
+        let mut family = encoder.encode_descriptor(FAMILY, help, None, MetricType::Gauge)?;
+        for (key, stats) in latest {
+            let mut labels = labels(&key);
+            for statistic in STATISTICS {
+                labels.push(("statistic".to_owned(), statistic.to_string()));
+                let gauge = ConstGauge::new(stats.get(statistic));
+                gauge.encode(family.encode_family(&labels)?)?;
+                labels.pop();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl MetricStore {
+    /// The newest minute of each metric from one until before another, of those that are in memory.
+    /// What came from a Prometheus is left out: sending it back would be a loop.
+    pub(super) fn latest(&self, from: u32, until: u32) -> Vec<(Key, Stats)> {
+        let head = self.0.head.lock();
+        let known =
+            head.recent.iter().filter(|(key, _)| key.bucket().is_none() && key.metric.namespace != NAMESPACE);
+        let newest = known.filter_map(|(key, minutes)| {
+            let (_, stats) = minutes.range(from..until).next_back()?;
+            Some((key.clone(), *stats))
+        });
+        newest.collect()
+    }
+}
+
+/// By which a metric is told apart, but for its statistic.
+pub(super) fn labels(key: &Key) -> Vec<(String, String)> {
+    let metric = &key.metric;
+    let own = [&key.region, &metric.namespace, &metric.name, &key.unit];
+    let own = OWN.iter().zip(own).map(|(label, value)| ((*label).to_owned(), value.clone()));
+    own.chain(metric.dimensions.iter().map(|(name, value)| (label(name), value.clone()))).collect()
+}
+
+/// A dimension as a label. What Prometheus does not take is written as it writes it itself, so that no two become one.
+/// Source: Prometheus documentation, "Escaping schemes", `values`.
+fn label(dimension: &str) -> String {
+    let is_taken = |at: usize, letter: char| {
+        letter.is_ascii_alphabetic() || letter == '_' || (at > 0 && letter.is_ascii_digit())
+    };
+    let is_plain = dimension.char_indices().all(|(at, letter)| is_taken(at, letter));
+    if is_plain && !OWN.contains(&dimension) && !dimension.starts_with("U__") && !dimension.starts_with("__")
+    {
+        return dimension.to_owned();
+    }
+    let mut label = "U__".to_owned();
+    for (at, letter) in dimension.char_indices() {
+        match letter {
+            '_' => label.push_str("__"),
+            letter if is_taken(at, letter) => label.push(letter),
+            letter => drop(write!(label, "_{:x}_", u32::from(letter))),
+        }
+    }
+    label
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::peer::v1 as peer;
+
+    use super::*;
+
+    #[test]
+    fn no_two_dimensions_become_one_label() {
+        let rows = [
+            ("ClusterName", "ClusterName"),
+            ("Target Group", "U__Target_20_Group"),
+            ("Target_Group", "Target_Group"),
+            ("metric", "U__metric"),
+            ("1st", "U___31_st"),
+            ("größe", "U__gr_f6__df_e"),
+        ];
+        for (dimension, expected) in rows {
+            assert_eq!(label(dimension), expected);
+        }
+    }
+
+    #[test]
+    fn the_last_whole_minute_is_told_with_what_people_wrote() {
+        let store = MetricStore::open(None);
+        let point = |minute, sum| peer::MetricPoint {
+            region: "r".into(),
+            namespace: "shop".into(),
+            name: "Orders \"x\"".into(),
+            dimensions: [("Path".to_owned(), "/a\n".to_owned())].into(),
+            minute,
+            count: 2.0,
+            sum,
+            min: 1.0,
+            max: sum,
+            ..peer::MetricPoint::default()
+        };
+        let now = minute(Timestamp::from_unix_ms(Clock::system().unix_ms()));
+        let points = vec![point(now - 2, 4.0), point(now - 1, 6.0), point(now, 8.0)];
+        store.store(&peer::StoreMetricsRequest { points, is_whole: true });
+        let mut registry = Registry::default();
+        register(&mut registry, store, Clock::system());
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        let line = "berth_metric{region=\"r\",namespace=\"shop\",metric=\"Orders \\\"x\\\"\",unit=\"\",Path=\"/a\\n\",\
+                    statistic=\"Average\"} 3.0\n";
+        assert!(text.contains(line), "{text}");
+        assert_eq!(text.lines().filter(|line| line.starts_with("berth_metric{")).count(), 5, "{text}");
+    }
+}

@@ -1,0 +1,146 @@
+//! Every metric, minute by minute, to a Prometheus that takes remote write.
+//!
+//! The leader sends what its own copy has, so nothing waits in a queue: who was away for a while is sent the minutes that he lacks, but for
+//! those older than [`PATIENCE`].
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use berth_model::core::time::Timestamp;
+use berth_process::net::Web;
+use berth_process::telemetry::chain;
+use http::{Request, StatusCode, Uri, header};
+use percent_encoding::percent_decode_str;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+use super::exposition::{self, FAMILY, STATISTICS};
+use super::{MetricStore, minute, time};
+use crate::limits::WEBHOOK_TIMEOUT;
+use crate::prometheus::{Label, NAME, Sample, Series, WriteRequest};
+use crate::raft::Consensus;
+use crate::web;
+
+const LOOK: Duration = Duration::from_secs(5);
+/// A minute is there once the leader has summed it up.
+const LATE: Duration = Duration::from_secs(15);
+/// How often it is told that nobody takes them.
+const TOLD_EVERY: Duration = Duration::from_secs(60);
+/// So many minutes are sent later at most.
+const PATIENCE: u32 = 60;
+/// Series of one message.
+const AT_ONCE: usize = 2_000;
+
+/// Sends for as long as this is polled; on a controller that does not lead nothing comes of it.
+pub async fn forward(store: MetricStore, consensus: Consensus, web: Web, url: String) {
+    let mut ticks = interval(LOOK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut next, mut told) = (None, None::<Instant>);
+    loop {
+        ticks.tick().await;
+        if !consensus.leadership().borrow().is_leader {
+            next = None;
+            continue;
+        }
+        let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
+        let end = minute(now.minus(LATE));
+        // Another leader has sent what was before.
+        let from = next.unwrap_or_else(|| end.saturating_sub(1)).max(end.saturating_sub(PATIENCE)).min(end);
+        next = Some(from);
+        for minute in from..end {
+            match send(&store, &web, &url, minute).await {
+                Ok(()) => next = Some(minute + 1),
+                Err(error) => {
+                    if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
+                        tracing::warn!(%error, "metrics cannot be sent to --remote-write; trying again");
+                        told = Some(Instant::now());
+                    }
+                    break;
+                }
+            }
+        }
+    }
+}
+
+async fn send(store: &MetricStore, web: &Web, url: &str, minute: u32) -> Result<(), String> {
+    let series: Vec<Series> = series(store, minute);
+    for series in series.chunks(AT_ONCE) {
+        let request = request(url, &WriteRequest { series: series.to_vec() })?;
+        let answer = timeout(WEBHOOK_TIMEOUT, web::exchange(web, request)).await;
+        let answer = answer.map_err(|_elapsed| format!("no answer in {WEBHOOK_TIMEOUT:?}"))?;
+        let answer = answer.map_err(|error| chain(&error).to_string())?;
+        let (status, said) = (answer.status(), String::from_utf8_lossy(answer.body()).into_owned());
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return Err(format!("{status}: {}", said.trim()));
+        }
+        if !status.is_success() {
+            // He would refuse them again.
+            tracing::warn!(%status, said = said.trim(), "whom --remote-write names refuses a minute of metrics");
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// The samples of a minute, with the time at which it began.
+fn series(store: &MetricStore, minute: u32) -> Vec<Series> {
+    let at_ms = time(minute).unix_ms();
+    let mut all = Vec::new();
+    for (key, stats) in store.latest(minute, minute + 1) {
+        for statistic in STATISTICS {
+            let own = [(NAME, FAMILY.to_owned()), ("statistic", statistic.to_string())];
+            let own = own.map(|(name, value)| (name.to_owned(), value));
+            let labels =
+                exposition::labels(&key).into_iter().chain(own).filter(|(_, value)| !value.is_empty());
+            let mut labels: Vec<Label> = labels.map(|(name, value)| Label { name, value }).collect();
+            labels.sort();
+            all.push(Series { labels, samples: vec![Sample { value: stats.get(statistic), at_ms }] });
+        }
+    }
+    all
+}
+
+/// Who is named in the URL is told by a header, and in no error.
+fn request(url: &str, message: &WriteRequest) -> Result<Request<bytes::Bytes>, String> {
+    let uri: Uri = url.parse().map_err(|error| format!("it is no URL: {error}"))?;
+    let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
+    let (user, url) = match authority.rsplit_once('@') {
+        Some((user, host)) => (Some(user), url.replacen(&authority, host, 1)),
+        None => (None, url.to_owned()),
+    };
+    let mut request = Request::post(url)
+        .header(header::CONTENT_TYPE, "application/x-protobuf")
+        .header(header::CONTENT_ENCODING, "snappy")
+        .header("x-prometheus-remote-write-version", "0.1.0");
+    if let Some(user) = user {
+        let mut credentials: Vec<u8> = percent_decode_str(user).collect();
+        if !user.contains(':') {
+            credentials.push(b':');
+        }
+        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
+    }
+    request.body(message.pack().into()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_named_in_the_url_is_told_by_a_header() {
+        let message = WriteRequest { series: Vec::new() };
+        let sent = request("https://me:secret@prometheus.example:9090/api/v1/write", &message).unwrap();
+        assert_eq!(sent.uri(), "https://prometheus.example:9090/api/v1/write");
+        assert_eq!(sent.headers()[header::AUTHORIZATION], "Basic bWU6c2VjcmV0");
+        assert!(request("http://p/api/v1/write", &message).unwrap().headers().get("authorization").is_none());
+    }
+
+    #[test]
+    fn credentials_in_the_url_are_percent_decoded() {
+        for (given, meant) in [("m%40e:a%2Fb%40c+", "m@e:a/b@c+"), ("token", "token:")] {
+            let sent =
+                request(&format!("http://{given}@p/write"), &WriteRequest { series: Vec::new() }).unwrap();
+            assert_eq!(sent.headers()[header::AUTHORIZATION], format!("Basic {}", STANDARD.encode(meant)));
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Certificates.
+
+use std::sync::Arc;
+
+use crate::acm::{Command, arn, in_use};
+use crate::apply::{APPLIED, Context, UNCHANGED};
+use crate::command::{Rejection, Reply};
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    match command {
+        Command::Put(certificate) => {
+            let known = context.state.certificates.get(&certificate.id);
+            let current = known.map_or(0, |known| known.generation);
+            if certificate.generation != 0 && certificate.generation != current + 1 {
+                return Err(Rejection::Stale { seen: certificate.generation.saturating_sub(1), current });
+            }
+            let kept = Arc::new((**certificate).clone());
+            context.state.certificates.insert(certificate.id.clone(), kept);
+            APPLIED
+        }
+        Command::Delete(id) => {
+            let arn = arn(id, &context.state.scope);
+            if context.state.certificate_users(&arn).next().is_some() {
+                return Err(in_use(&arn).into());
+            }
+            if context.state.certificates.remove(id).is_some() { APPLIED } else { UNCHANGED }
+        }
+    }
+}

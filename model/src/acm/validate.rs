@@ -1,0 +1,306 @@
+//! Certificates: what may be asked of them. What is in one was read before it came here.
+
+use std::collections::BTreeMap;
+
+use berth_proto::acm::v1 as pb;
+
+use crate::acm::limits::CERTIFICATES;
+use crate::acm::{self, Certificate, arn, in_use};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::page::{self, Order};
+use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided, Listed};
+
+/// Hosts of a certificate. Source: ACM user guide, "Quotas".
+const NAMES: usize = 10;
+/// The keys that requested certificates get, and what is said of their options.
+const KEY_ALGORITHM: &str = "EC_prime256v1";
+const LOGGED: &str = "ENABLED";
+
+/// Source: ACM API, `ListCertificates.MaxItems`.
+const MOST_PER_PAGE: i32 = 1_000;
+
+/// What somebody brings.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Brought {
+    /// The id that a new one gets, and that the key is sealed for.
+    pub id: String,
+    /// What is in it.
+    pub spec: pb::CertificateDetail,
+    /// As PEM.
+    pub body_pem: String,
+    /// Those above it, as PEM.
+    pub chain_pem: String,
+    /// Its private key, sealed.
+    pub sealed_key: Vec<u8>,
+}
+
+/// ImportCertificate: its ARN. With the ARN of one that is there it takes its place.
+pub fn import(
+    request: &pb::ImportCertificateRequest,
+    brought: &Brought,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<String> {
+    let tags = of_pairs(request.tags.iter().map(|tag| (tag.key(), tag.value())))?;
+    let known = if request.certificate_arn().is_empty() {
+        check_number(view)?;
+        None
+    } else {
+        if !tags.is_empty() {
+            let text = "You cannot specify tags when you reimport a certificate.";
+            return Err(ApiError::new(Exception::Validation, text));
+        }
+        let known = find(request.certificate_arn(), view)?;
+        if known.request.is_some() {
+            let text = "A certificate that was requested is renewed by itself, and cannot be imported over.";
+            return Err(ApiError::new(Exception::Validation, text));
+        }
+        Some(known)
+    };
+    let certificate = Certificate {
+        id: brought.id.clone(),
+        spec: Wire::new(brought.spec.clone()),
+        body_pem: brought.body_pem.clone(),
+        chain_pem: brought.chain_pem.clone(),
+        sealed_key: brought.sealed_key.clone(),
+        created_at: known.map_or(admission.now, |known| known.created_at),
+        imported_at: admission.now,
+        tags: known.map_or(tags, |known| known.tags.clone()),
+        generation: known.map_or(0, |known| known.generation) + 1,
+        request: None,
+    };
+    let arn = arn(&certificate.id, view.scope());
+    Ok((arn, put(certificate)))
+}
+
+/// RequestCertificate: its ARN. The same call with the same token again gives the same one.
+pub fn request(
+    request: &pb::RequestCertificateRequest,
+    id: &str,
+    view: &State,
+    admission: &Admission,
+) -> Decided<String> {
+    let names = names(request)?;
+    let unsupported =
+        |what: &str| Err(ApiError::new(Exception::Validation, format!("{what} is not supported.")));
+    if !["", "DNS", "HTTP"].contains(&request.validation_method()) {
+        return unsupported(&format!("Validation method {}", request.validation_method()));
+    }
+    if !["", KEY_ALGORITHM].contains(&request.key_algorithm()) {
+        return unsupported(&format!("Key algorithm {}, where {KEY_ALGORITHM} is,", request.key_algorithm()));
+    }
+    let is_logged = |given: &pb::CertificateOptions| {
+        ["", LOGGED].contains(&given.certificate_transparency_logging_preference())
+    };
+    if !request.options.as_ref().is_none_or(is_logged) {
+        return unsupported("A certificate that is in no transparency log");
+    }
+    let token = request.idempotency_token();
+    let is_same = |known: &&Certificate| {
+        let made = known.request.as_ref();
+        made.is_some_and(|made| !token.is_empty() && made.token == token && made.names == names)
+    };
+    if let Some(known) = view.certificates().find(is_same) {
+        return Ok((arn(&known.id, view.scope()), None));
+    }
+    check_number(view)?;
+    let spec = pb::CertificateDetail {
+        domain_name: names.first().cloned(),
+        subject_alternative_names: names.clone(),
+        key_algorithm: Some(KEY_ALGORITHM.to_owned()),
+        ..pb::CertificateDetail::default()
+    };
+    let method = if request.validation_method() == "HTTP" { "HTTP" } else { "DNS" };
+    let asked =
+        acm::Request { names, method: method.to_owned(), token: token.to_owned(), ..acm::Request::default() };
+    let certificate = Certificate {
+        id: id.to_owned(),
+        spec: Wire::new(spec),
+        created_at: admission.now,
+        tags: of_pairs(request.tags.iter().map(|tag| (tag.key(), tag.value())))?,
+        generation: 1,
+        request: Some(asked),
+        ..Certificate::default()
+    };
+    Ok((arn(&certificate.id, view.scope()), Some(put(certificate))))
+}
+
+/// The hosts that a certificate is requested for, each once.
+fn names(request: &pb::RequestCertificateRequest) -> Result<Vec<String>, ApiError> {
+    let refuse = |text: String| Err(ApiError::new(Exception::Validation, text));
+    let mut names: Vec<String> = Vec::new();
+    for name in std::iter::once(request.domain_name())
+        .chain(request.subject_alternative_names.iter().map(String::as_str))
+    {
+        if name.starts_with("*.") {
+            return refuse(format!(
+                "{name} cannot be requested: HTTP-01 validation does not support wildcard names. Import one instead."
+            ));
+        }
+        let is_label = |label: &str| {
+            (1..=63).contains(&label.len())
+                && !label.starts_with('-')
+                && !label.ends_with('-')
+                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        if name.len() > 253 || !name.contains('.') || !name.split('.').all(is_label) {
+            return refuse(format!("'{name}' is not the name of a host, such as shop.example.com."));
+        }
+        let name = name.to_lowercase();
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    if names.len() > NAMES {
+        return refuse(format!("A certificate can have at most {NAMES} names."));
+    }
+    Ok(names)
+}
+
+fn check_number(view: &State) -> Result<(), ApiError> {
+    if view.certificates().count() < CERTIFICATES {
+        return Ok(());
+    }
+    let text = format!("There cannot be more than {CERTIFICATES} certificates.");
+    Err(ApiError::new(Exception::LimitExceeded, text))
+}
+
+fn put(certificate: Certificate) -> Command {
+    Command::Acm(acm::Command::Put(Box::new(certificate)))
+}
+
+/// The certificate of an ARN.
+pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a Certificate, ApiError> {
+    view.certificate(arn).ok_or_else(|| {
+        let text = format!("Could not find certificate {arn}.");
+        ApiError::new(Exception::ResourceNotFound, text)
+    })
+}
+
+/// DescribeCertificate.
+pub fn describe(
+    request: &pb::DescribeCertificateRequest,
+    view: &State,
+    now: Timestamp,
+) -> Result<pb::CertificateDetail, ApiError> {
+    find(request.certificate_arn(), view).map(|found| shown(found, view, now))
+}
+
+/// How the names of a requested certificate are proven. Each has to lead to a host with a proxy, which the record says for clients that make it.
+fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValidation> {
+    let status = match certificate.is_issued() {
+        true => "SUCCESS",
+        false if certificate.is_given_up(now) => "FAILED",
+        false => "PENDING_VALIDATION",
+    };
+    let one = |(request, name): (&acm::Request, &String)| pb::DomainValidation {
+        domain_name: Some(name.clone()),
+        validation_status: Some(status.to_owned()),
+        validation_method: Some(request.method.clone()),
+        resource_record: Some(pb::ResourceRecord {
+            name: Some(format!("{name}.")),
+            r#type: Some("CNAME".to_owned()),
+            value: None,
+        }),
+    };
+    let asked = certificate.request.iter();
+    asked.flat_map(|request| request.names.iter().map(move |name| (request, name))).map(one).collect()
+}
+
+fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::CertificateDetail {
+    let arn = arn(&certificate.id, view.scope());
+    let spec = certificate.spec.to_owned_message();
+    let is_over = spec.not_after.as_ref().is_some_and(|end| end.seconds * 1_000 <= now.unix_ms());
+    let status = match certificate.is_issued() {
+        true if is_over => "EXPIRED",
+        true => "ISSUED",
+        false if certificate.is_given_up(now) => "VALIDATION_TIMED_OUT",
+        false => "PENDING_VALIDATION",
+    };
+    let is_requested = certificate.request.is_some();
+    let changed_at = Some(certificate.imported_at.to_message()).filter(|_| certificate.is_issued());
+    pb::CertificateDetail {
+        in_use_by: view.certificate_users(&arn).map(|balancer| balancer.arn(view.scope())).collect(),
+        certificate_arn: Some(arn),
+        created_at: Some(certificate.created_at.to_message()),
+        imported_at: changed_at.filter(|_| !is_requested),
+        issued_at: changed_at.filter(|_| is_requested),
+        status: Some(status.to_owned()),
+        r#type: Some(if is_requested { "AMAZON_ISSUED" } else { "IMPORTED" }.to_owned()),
+        renewal_eligibility: Some(if is_requested { "ELIGIBLE" } else { "INELIGIBLE" }.to_owned()),
+        failure_reason: certificate.failure().map(|failure| failure.reason.clone()),
+        domain_validation_options: validations(certificate, now),
+        options: is_requested.then(|| pb::CertificateOptions {
+            certificate_transparency_logging_preference: Some(LOGGED.to_owned()),
+        }),
+        ..spec
+    }
+}
+
+/// ListCertificates.
+pub fn list(
+    request: &pb::ListCertificatesRequest,
+    view: &State,
+    now: Timestamp,
+) -> Listed<pb::CertificateSummary> {
+    let size = request.max_items.unwrap_or(MOST_PER_PAGE);
+    let allowed = usize::try_from(size).ok().filter(|_| (1..=MOST_PER_PAGE).contains(&size));
+    let allowed = allowed.ok_or_else(|| {
+        let text = format!("MaxItems must be between 1 and {MOST_PER_PAGE}, is {size}.");
+        ApiError::new(Exception::Validation, text)
+    })?;
+    let is_wanted = |given: &[String], value: &str| given.is_empty() || given.iter().any(|one| one == value);
+    let kinds = request.includes.as_ref().map(|includes| includes.key_types.as_slice()).unwrap_or_default();
+    let all = view.certificates().map(|one| shown(one, view, now));
+    let wanted = all.filter(|one| {
+        is_wanted(&request.certificate_statuses, one.status()) && is_wanted(kinds, one.key_algorithm())
+    });
+    let summary = |one: pb::CertificateDetail| pb::CertificateSummary {
+        in_use: Some(!one.in_use_by.is_empty()),
+        certificate_arn: one.certificate_arn,
+        domain_name: one.domain_name,
+        subject_alternative_names: one.subject_alternative_names,
+        status: one.status,
+        r#type: one.r#type,
+        key_algorithm: one.key_algorithm,
+        not_before: one.not_before,
+        not_after: one.not_after,
+        imported_at: one.imported_at,
+    };
+    let bounds = page::parse(request.next_token.as_deref(), None, allowed)?;
+    Ok(bounds.cut(wanted.map(summary), Order::Ascending, |one| one.certificate_arn().to_owned()))
+}
+
+/// DeleteCertificate.
+pub fn delete(request: &pb::DeleteCertificateRequest, view: &State) -> Accepted<()> {
+    let arn = request.certificate_arn();
+    let certificate = find(arn, view)?;
+    if view.certificate_users(arn).next().is_some() {
+        return Err(in_use(arn));
+    }
+    Ok(((), Command::Acm(acm::Command::Delete(certificate.id.clone()))))
+}
+
+/// AddTagsToCertificate and RemoveTagsFromCertificate. A tag to remove with a value goes only if it has that one.
+pub fn change_tags(arn: &str, add: &[pb::Tag], remove: &[pb::Tag], view: &State) -> Accepted<()> {
+    let certificate = find(arn, view)?;
+    let mut tags: BTreeMap<String, String> = certificate.tags.clone();
+    tags.retain(|key, value| {
+        let goes = |tag: &pb::Tag| tag.key() == key && tag.value.as_ref().is_none_or(|said| said == value);
+        !remove.iter().any(goes)
+    });
+    tags.extend(of_pairs(add.iter().map(|tag| (tag.key(), tag.value())))?);
+    if tags.len() > TAGS_PER_RESOURCE {
+        let text = format!("A certificate can have at most {TAGS_PER_RESOURCE} tags.");
+        return Err(ApiError::new(Exception::Validation, text));
+    }
+    Ok(((), put(Certificate { tags, generation: certificate.generation + 1, ..certificate.clone() })))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+//! Certificates: asked for, issued, and renewed in time.
+
+use berth_proto::acm::v1 as pb;
+
+use crate::acm::{Command, validate};
+use crate::command::{self, Rejection};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::elbv2::validate::tests::make;
+use crate::validate::tests::world::{World, verdict};
+
+fn request(name: &str) -> pb::RequestCertificateRequest {
+    pb::RequestCertificateRequest {
+        domain_name: Some(name.into()),
+        idempotency_token: Some("once".into()),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
+    let mut world = World::new();
+    make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
+    let admission = world.admission();
+    let again = validate::request(&request("SHOP.example"), "2", &world.state, &admission).expect("admitted");
+    assert!(again.1.is_none() && again.0.ends_with(":certificate/1"), "{again:?}");
+    let mut certificate = world.state.certificates().next().expect("made").clone();
+    let day = |days: i64| Timestamp::from_unix_ms(certificate.created_at.unix_ms() + days * 86_400_000);
+    let (now, later) = (day(0), [day(60), day(61), day(90)]);
+    assert!(certificate.is_due(now) && !certificate.is_due(later[0]), "after three days nobody waits for it");
+    let spec = pb::CertificateDetail {
+        not_before: Some(now.to_message()),
+        not_after: Some(later[2].to_message()),
+        ..Default::default()
+    };
+    (certificate.spec, certificate.body_pem) = (Wire::new(spec), "body".into());
+    let due = later.map(|at| certificate.is_due(at));
+    assert!(!certificate.is_due(now) && due == [true, true, true], "{due:?}");
+}
+
+#[test]
+fn of_two_changes_at_once_one_is_made() {
+    let mut world = World::new();
+    make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
+    let known = world.state.certificates().next().expect("made").clone();
+    let put = |generation| {
+        let next = crate::acm::Certificate { generation, ..known.clone() };
+        command::Command::Acm(Command::Put(Box::new(next)))
+    };
+    assert!(world.try_apply(put(2)).is_ok());
+    assert!(matches!(world.try_apply(put(2)), Err(Rejection::Stale { seen: 1, current: 2 })));
+    assert!(world.try_apply(put(0)).is_ok(), "so it was written before there were generations");
+    assert_eq!([put(0).level(), put(1).level()], [4, 5]);
+}
+
+#[test]
+fn only_hosts_that_can_be_asked_get_certificates() {
+    let mut world = World::new();
+    let admission = world.admission();
+    let wrong = ["*.shop.example", "shop", "shop..example", "-a.example", "a b.example", ""];
+    for name in wrong {
+        let said = verdict(validate::request(&request(name), "1", &world.state, &admission));
+        assert!(said.starts_with("ValidationException"), "{name:?}: {said}");
+    }
+}

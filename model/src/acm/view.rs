@@ -1,0 +1,31 @@
+//! Read-only queries on the state of Certificate Manager.
+
+use crate::acm::Certificate;
+use crate::state::State;
+
+// === impl State ===
+
+impl State {
+    /// Every certificate, by id.
+    pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.certificates.values().map(AsRef::as_ref)
+    }
+
+    /// The certificate of an ARN.
+    pub fn certificate(&self, arn: &str) -> Option<&Certificate> {
+        let id = arn.rsplit('/').next()?;
+        let found = self.certificates.get(id).map(AsRef::as_ref);
+        found.filter(|found| super::arn(&found.id, &self.scope) == arn)
+    }
+
+    /// The load balancers of which a listener has a certificate.
+    pub fn certificate_users<'a>(
+        &'a self,
+        arn: &'a str,
+    ) -> impl Iterator<Item = &'a crate::elbv2::LoadBalancer> {
+        let has = move |balancer: &&crate::elbv2::LoadBalancer| {
+            balancer.listeners.iter().flat_map(crate::elbv2::Listener::certificates).any(|named| named == arn)
+        };
+        self.elb.balancers().filter(has)
+    }
+}

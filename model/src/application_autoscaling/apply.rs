@@ -1,0 +1,84 @@
+//! Services that grow and shrink with their load.
+
+use std::sync::Arc;
+
+use crate::application_autoscaling::limits::ACTIVITIES_PER_SERVICE;
+use crate::application_autoscaling::{Activity, Command, Firing, Scaling, Target};
+use crate::apply::{APPLIED, Context, gone};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::ecs::apply::service;
+use crate::ecs::service::ServiceStatus;
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    match command {
+        Command::PutTarget(target) => put_target(context, target),
+        Command::DeleteTarget(key) => {
+            context.state.autoscaling.targets.remove(key).ok_or_else(|| gone("scalable target", key))?;
+            APPLIED
+        }
+        Command::Scale(scaling) => scale(context, scaling),
+        Command::Fire(firing) => fire(context, firing),
+    }
+}
+
+/// Void unless its generation is the next.
+fn put_target(context: &mut Context<'_>, target: &Target) -> Reply {
+    let targets = &mut context.state.autoscaling.targets;
+    let current = targets.get(&target.service).map_or(0, |known| known.generation);
+    if target.generation != current + 1 {
+        return Err(Rejection::Stale { seen: target.generation.saturating_sub(1), current });
+    }
+    targets.insert(target.service.clone(), Arc::new(target.clone()));
+    APPLIED
+}
+
+fn scale(context: &mut Context<'_>, scaling: &Scaling) -> Reply {
+    let (key, activity) = (&scaling.service, &scaling.activity);
+    let service = service::current(context, key, scaling.generation)?;
+    if service.status != ServiceStatus::Active {
+        return Err(ApiError::service_not_active().into());
+    }
+    if activity.to != service.desired_count {
+        service.desired_count = activity.to;
+        service.generation += 1;
+        service.steady = false;
+        let (name, inputs) = (&key.name, &activity.inputs);
+        let message = format!("(service {name}) {} {}: {inputs}.", activity.description(), activity.cause());
+        service::record_event(context, key, &message);
+        context.changed(Change::Service(key.clone()));
+    }
+    record(context, key, activity);
+    APPLIED
+}
+
+fn record(context: &mut Context<'_>, key: &ServiceKey, activity: &Activity) {
+    let activities = context.state.autoscaling.activities.entry(key.clone()).or_default();
+    activities.push_back(Arc::new(activity.clone()));
+    while activities.len() > ACTIVITIES_PER_SERVICE {
+        activities.pop_front();
+    }
+}
+
+/// An action whose target was changed meanwhile is looked at again.
+fn fire(context: &mut Context<'_>, firing: &Firing) -> Reply {
+    let target = context.state.autoscaling.targets.get(&firing.service);
+    let mut target =
+        target.map(|target| (**target).clone()).ok_or_else(|| gone("scalable target", &firing.service))?;
+    if target.generation != firing.generation {
+        return Err(Rejection::Stale { seen: firing.generation, current: target.generation });
+    }
+    let Some(action) = target.schedules.get_mut(&firing.action) else {
+        return Err(gone("scheduled action", &firing.action));
+    };
+    action.fired_at = Some(firing.at);
+    target.bounds = firing.bounds.unwrap_or(target.bounds);
+    target.generation += 1;
+    if let Some(scaling) = &firing.scaling {
+        scale(context, scaling)?;
+    }
+    context.state.autoscaling.targets.insert(firing.service.clone(), Arc::new(target));
+    APPLIED
+}

@@ -1,0 +1,153 @@
+//! The load of a service by metrics that people send, or compute from others.
+//!
+//! They are known by the minute, so it takes three minutes to find too few tasks and fifteen to find too many, as with the alarms that stand
+//! for such a policy. A figure of before the last change says nothing of the count since, and is left out.
+
+use std::time::Duration;
+
+use berth_proto::cloudwatch::v1 as watch;
+
+use super::Tracking;
+use super::target_tracking::{self, Situation, Vote, count};
+use crate::cloudwatch::evaluate::{AlarmState, MORE, Missing, Need};
+use crate::cloudwatch::metric::{RESOLUTION, Source, floor};
+use crate::cloudwatch::query::{self, Range};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+
+/// Minutes in a row after which there are too few tasks, and too many. Source: ECS developer guide, on the alarms of such policies.
+pub const HIGH: u32 = 3;
+/// As above.
+pub const LOW: u32 = 15;
+/// Figures of a minute are there so soon after it.
+const LATE: Duration = Duration::from_secs(10);
+
+/// What a policy wants, and at what its metric is: for people.
+pub fn judge(
+    tracking: &Tracking,
+    queries: &[Wire<watch::MetricDataQuery>],
+    source: &dyn Source,
+    situation: &Situation<'_>,
+) -> (Vote, f64) {
+    let until = floor(situation.now.minus(LATE), RESOLUTION, Timestamp::default());
+    let changes = [situation.last_out, situation.last_in].into_iter().flatten().map(|change| change.at);
+    let begin = changes.max().unwrap_or_default();
+    let from = until.minus(RESOLUTION * (LOW + MORE));
+    let series = query::stored(queries, source, Range { from, until, anchor: until }).ok();
+    let (Some(series), Some(sample)) = (series, situation.samples.last()) else {
+        return (Vote::Unknown, 0.0);
+    };
+    // The newest first.
+    let minutes = (1..=LOW + MORE).map(|ago| until.minus(RESOLUTION * ago));
+    let figures: Vec<Option<f64>> =
+        minutes.map(|minute| series.get(&minute).copied().filter(|_| minute >= begin)).collect();
+    let is_so = |of: u32, is_past: &dyn Fn(f64) -> bool| {
+        let looked = usize::try_from(of + MORE).unwrap_or(usize::MAX);
+        let breaches: Vec<_> = figures.iter().take(looked).map(|figure| figure.map(is_past)).collect();
+        Need { breaching: of, of }.judge(&breaches, Missing::Missing, AlarmState::Ok) == AlarmState::Alarm
+    };
+    let known: Vec<f64> = figures.iter().copied().flatten().collect();
+    let lately = &known[..known.len().min(usize::try_from(HIGH).unwrap_or(usize::MAX))];
+    let value = lately.iter().sum::<f64>() / f64::from(u32::try_from(lately.len()).unwrap_or(1).max(1));
+    // Without tasks it matters that there is something to do, and not how much.
+    let needed = |value: f64| f64::from(sample.ready.max(1)) * value / tracking.target;
+    let highest = known.iter().copied().fold(0.0, f64::max);
+    let vote = if known.is_empty() {
+        Vote::Unknown
+    } else if is_so(HIGH, &|value| value > tracking.target) {
+        tracking.rise(needed(value), situation)
+    } else if is_so(LOW, &|value| value < target_tracking::DEAD_BAND * tracking.target)
+        && count(needed(highest)) < situation.desired
+        && !tracking.is_held(situation)
+    {
+        Vote::In(count(needed(highest)))
+    } else {
+        Vote::Stay
+    };
+    (vote, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::application_autoscaling::sample::Sample;
+    use crate::application_autoscaling::{Activity, Bounds, Cause, Metric};
+    use crate::cloudwatch::metric::{Metric as Watched, Point, Stats};
+    use crate::fixture::START;
+
+    /// A figure for each of the last minutes, the newest last.
+    struct Minutes(Vec<f64>, Timestamp);
+
+    impl Source for Minutes {
+        fn points(&self, _: &Watched, _: &str, from: Timestamp, until: Timestamp) -> Vec<Point> {
+            let count = u32::try_from(self.0.len()).unwrap();
+            let at = |number: u32| self.1.minus(RESOLUTION * (count - number));
+            let all = (0..).zip(&self.0).map(|(number, value)| (at(number), *value));
+            let asked = all.filter(|(at, value)| (from..until).contains(at) && !value.is_nan());
+            asked.map(|(at, value)| Point { at, stats: Stats::of(value, 1.0) }).collect()
+        }
+
+        fn metrics(&self, _: Option<&str>) -> Vec<Watched> {
+            Vec::new()
+        }
+    }
+
+    #[test]
+    fn a_service_follows_what_people_send() {
+        let stat = watch::MetricStat {
+            metric: Some(Watched::new("Shop", "Orders", []).to_message()),
+            period: Some(60),
+            stat: Some("Average".to_owned()),
+            unit: None,
+        };
+        let query = watch::MetricDataQuery {
+            id: Some("m".to_owned()),
+            metric_stat: Some(stat),
+            ..Default::default()
+        };
+        let queries = vec![Wire::new(query)];
+        let cooldown = Duration::from_secs(300);
+        let tracking = Tracking {
+            metric: Metric::Custom { queries: queries.clone() },
+            target: 60.0,
+            out_cooldown: cooldown,
+            in_cooldown: cooldown,
+            only_out: false,
+        };
+        let now = floor(START.plus(Duration::from_secs(86_400)), RESOLUTION, Timestamp::default());
+        let scaled = |minutes_ago: u32| Activity {
+            id: String::new(),
+            at: now.minus(RESOLUTION * minutes_ago),
+            from: 2,
+            to: 4,
+            bounds: Bounds { min: 1, max: 20 },
+            cause: Cause::Schedule { name: String::new() },
+            inputs: String::new(),
+            obstacle: None,
+        };
+        let none = f64::NAN;
+        let rows = [
+            // Two minutes are not enough, three are.
+            (vec![50.0, 50.0, 90.0, 90.0], None, Vote::Stay),
+            (vec![50.0, 90.0, 90.0, 90.0], None, Vote::Out(6)),
+            // What was before the last change is left out.
+            (vec![90.0, 90.0, 90.0, 90.0], Some(2), Vote::Stay),
+            (vec![90.0, 90.0, 90.0, 90.0], Some(6), Vote::Out(6)),
+            (vec![90.0, none, none, none, none, none, none], None, Vote::Stay),
+            (vec![30.0; 14], None, Vote::Stay),
+            (vec![30.0; 17], None, Vote::In(2)),
+            (vec![30.0; 17], Some(3), Vote::Stay),
+            (vec![0.0; 17], None, Vote::In(0)),
+            (vec![], None, Vote::Unknown),
+        ];
+        for (figures, changed, expected) in rows {
+            let samples = [Sample { at: now, ready: 4, ..Sample::default() }];
+            let last = changed.map(scaled);
+            let situation =
+                Situation { samples: &samples, desired: 4, last_out: last.as_ref(), last_in: None, now };
+            let source = Minutes(figures.clone(), now.minus(RESOLUTION));
+            let (vote, _) = judge(&tracking, &queries, &source, &situation);
+            assert_eq!(vote, expected, "{figures:?} {changed:?}");
+        }
+    }
+}

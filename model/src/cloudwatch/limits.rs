@@ -1,0 +1,19 @@
+//! The limits of CloudWatch, and what happens when each is reached.
+
+/// Alarms of a region; one more is refused. Source: CloudWatch quotas, which can be raised.
+pub const ALARMS: usize = 5_000;
+
+/// Metrics and expressions that are evaluated together; more are rejected. Source: CloudWatch API, `GetMetricData`.
+pub const METRIC_QUERIES: usize = 500;
+
+/// Data points that one page of GetMetricData may compute, about 100 MiB. Beyond it the page covers a shorter time range.
+pub const POINTS_PER_REQUEST: usize = 4_000_000;
+
+/// Data points that one evaluation of an alarm or a scaling policy may compute; beyond it there is no result.
+pub const POINTS_PER_EVALUATION: usize = 1_000_000;
+
+/// Rules of a region that mute alarms; one more is refused.
+pub const MUTE_RULES: usize = 500;
+
+/// What became of the alarms of a region; older ones are forgotten.
+pub const ALARM_HISTORY: usize = 5_000;

@@ -1,0 +1,275 @@
+//! How alarms are, and what follows from that for services that scale by steps.
+//!
+//! Figures come from outside the log. A new leader looks at its own, and alarms are as they were until those say otherwise.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use crate::application_autoscaling::step::{Aggregation, Steps};
+use crate::application_autoscaling::{
+    Activity, Cause, Command as Scale, Policy, Rule as Kind, Scaling, Target,
+};
+use crate::cloudwatch::evaluate::{AlarmState, MORE};
+use crate::cloudwatch::metric::{Source, floor};
+use crate::cloudwatch::query::{self, Range};
+use crate::cloudwatch::{
+    Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch, is_url,
+};
+use crate::command::Command;
+use crate::core::arn::uuid;
+use crate::core::id::Ids;
+use crate::core::time::Timestamp;
+use crate::ecs::service::ServiceStatus;
+use crate::plan::Plan;
+use crate::state::State;
+
+/// How often alarms are looked at. Source: CloudWatch user guide, "Alarm evaluation".
+const MINUTE: Duration = Duration::from_secs(60);
+/// Figures of a minute are there so soon after it.
+const LATE: Duration = Duration::from_secs(10);
+/// Figures that are told with a state.
+const RECENT: usize = 10;
+/// A transition can quote a rule of 10 KiB, and a command has to fit into a log entry.
+const TRANSITIONS_PER_COMMAND: usize = 25;
+/// How the state reason of an alarm begins that cannot be evaluated.
+const NOT_EVALUATED: &str = "The alarm is not evaluated.";
+/// Source: CloudWatch API, `StateReason`.
+const REASON_LENGTH: usize = 1_023;
+
+/// Why an action fails that is an ARN of something else than a policy.
+const NOBODY: &str = "there is no such policy, and nothing else here carries out ARNs; give a URL instead";
+
+/// Plans for a region.
+pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
+    let mut plan = Plan::default();
+    let until = end(now);
+    plan.wake_at(until.plus(MINUTE + LATE));
+    let figures = view.cloudwatch().alarms().filter_map(|alarm| match &alarm.subject {
+        Subject::Figures(watch) => {
+            // All alarms of a region share one reconciler key, so a panic is contained here.
+            catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
+                .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the log of the leader.", now))
+        }
+        Subject::Alarms(_) => None,
+    });
+    let mut transitions: Vec<Transition> = figures.collect();
+    if transitions.is_empty() {
+        // They follow what is in the state already.
+        let states = view.cloudwatch().composite_states(view.scope());
+        let combined = |alarm: &Alarm| combine(view, alarm, states.get(alarm.name.as_str()).copied(), now);
+        transitions = view.cloudwatch().alarms().filter_map(combined).collect();
+    }
+    if !transitions.is_empty() {
+        plan.notes.push(format!("{} alarms are in another state", transitions.len()));
+        for batch in transitions.chunks(TRANSITIONS_PER_COMMAND) {
+            plan.commands.push(Command::Cloudwatch(Box::new(Change::SetStates(batch.to_vec()))));
+        }
+        return plan;
+    }
+    let muted = view.cloudwatch().muted(now);
+    for alarm in view.cloudwatch().alarms().filter(|alarm| alarm.is_enabled) {
+        // What waits for another alarm is done once it no longer does.
+        if let Some((_, until)) = view.cloudwatch().suppressed_by(alarm, view.scope(), now) {
+            until.into_iter().for_each(|until| plan.wake_at(until));
+            continue;
+        }
+        let (standing, muted_by) = (&alarm.standing, muted.get(alarm.name.as_str()));
+        for action in alarm.actions(standing.state) {
+            // Policies act for as long as the state lasts, whatever became of it before.
+            if policy(view, action).is_some() {
+                let scaling = muted_by.is_none().then(|| step(view, alarm, action, now, ids)).flatten();
+                plan.commands
+                    .extend(scaling.map(|scaling| Command::Autoscaling(Box::new(Scale::Scale(scaling)))));
+                continue;
+            }
+            let failure = match muted_by {
+                // It is made up for once nobody mutes the alarm any more. Source: CloudWatch API, `DeleteAlarmMuteRule`.
+                Some(_) if standing.state == AlarmState::Alarm => continue,
+                Some(rule) => format!("the rule {} muted it", rule.name),
+                None if is_url(action) => continue,
+                None => NOBODY.to_owned(),
+            };
+            let since = standing.since.filter(|_| !standing.done.contains(action));
+            let deed =
+                since.map(|since| Deed { alarm: alarm.name.clone(), since, action: action.clone(), failure });
+            plan.commands.extend(deed.map(|deed| Command::Cloudwatch(Box::new(Change::NoteAction(deed)))));
+        }
+    }
+    plan
+}
+
+/// The end of the last minute whose figures are there. Every look within a minute sees the same.
+fn end(now: Timestamp) -> Timestamp {
+    floor(now.minus(LATE), MINUTE, Timestamp::default())
+}
+
+/// How an alarm is that nobody looks at otherwise.
+pub(crate) fn look(alarm: &Alarm, source: &dyn Source, now: Timestamp) -> Option<Standing> {
+    let Subject::Figures(watch) = &alarm.subject else { return None };
+    judge(alarm, watch, source, end(now), now).map(|transition| transition.standing)
+}
+
+/// How an alarm is by its figures, if that is another state.
+fn judge(
+    alarm: &Alarm,
+    watch: &Watch,
+    source: &dyn Source,
+    until: Timestamp,
+    now: Timestamp,
+) -> Option<Transition> {
+    let count = watch.need.of + MORE;
+    let from = until.minus(watch.period.saturating_mul(count));
+    let range = Range { from, until, anchor: until };
+    let series = match &watch.of {
+        Figures::Metric { metric, statistic, unit } => {
+            query::series(metric, (*statistic, unit), watch.period, source, range)
+        }
+        Figures::Math(queries) => match query::stored(queries, source, range) {
+            Ok(series) => series,
+            Err(cause) => return not_evaluated(alarm, &cause, now),
+        },
+    };
+    let newest = |ago: u32| series.get(&until.minus(watch.period.saturating_mul(ago + 1))).copied();
+    let figures: Vec<Option<f64>> = (0..count).map(newest).collect();
+    let breaches: Vec<Option<bool>> = figures
+        .iter()
+        .map(|figure| figure.map(|figure| watch.comparison.holds(figure, watch.threshold)))
+        .collect();
+    let state = watch.need.judge(&breaches, watch.missing, alarm.standing.state);
+    // Before the first look nobody can tell, and that is a state as well.
+    let was_evaluated = alarm.standing.since.is_some() && !alarm.standing.reason.starts_with(NOT_EVALUATED);
+    if state == alarm.standing.state && was_evaluated {
+        return None;
+    }
+    let mut recent: Vec<f64> = figures.into_iter().flatten().take(RECENT).collect();
+    recent.reverse();
+    let standing = Standing {
+        state,
+        reason: reason(watch, state, &recent),
+        evidence: evidence(alarm, watch, &recent, now),
+        since: Some(now),
+        recent,
+        done: Vec::new(),
+    };
+    Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
+}
+
+/// Moves an alarm to INSUFFICIENT_DATA with the cause as its reason, unless it says so already.
+fn not_evaluated(alarm: &Alarm, cause: &str, now: Timestamp) -> Option<Transition> {
+    let state = AlarmState::InsufficientData;
+    let reason: String = format!("{NOT_EVALUATED} {cause}").chars().take(REASON_LENGTH).collect();
+    if alarm.standing.state == state && alarm.standing.reason == reason {
+        return None;
+    }
+    let standing =
+        Standing { state, reason, evidence: "{}".to_owned(), since: Some(now), ..Standing::default() };
+    Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
+}
+
+/// In words that tools read. Source: CloudWatch user guide, "Alarm events and EventBridge".
+fn reason(watch: &Watch, state: AlarmState, recent: &[f64]) -> String {
+    if recent.is_empty() {
+        let count = watch.need.of;
+        return format!("Insufficient Data: {count} datapoints were unknown.");
+    }
+    let shown: Vec<String> = recent.iter().map(ToString::to_string).collect();
+    let (count, words) = (recent.len(), watch.comparison.words());
+    let was = if state == AlarmState::Alarm { "was" } else { "was not" };
+    let (from, to) = if state == AlarmState::Alarm { ("OK", "ALARM") } else { ("ALARM", "OK") };
+    let (needed, threshold) = (watch.need.breaching, watch.threshold);
+    let plural = if needed == 1 { "datapoint" } else { "datapoints" };
+    format!(
+        "Threshold Crossed: {count} out of the last {count} datapoints [{}] {was} {words} the threshold ({threshold:?}) \
+         (minimum {needed} {plural} for {from} -> {to} transition).",
+        shown.join(", ")
+    )
+}
+
+fn evidence(alarm: &Alarm, watch: &Watch, recent: &[f64], now: Timestamp) -> String {
+    let evidence = serde_json::json!({
+        "version": "1.0",
+        "queryDate": now.to_message().to_string(),
+        "statistic": alarm.spec.statistic,
+        "period": watch.period.as_secs(),
+        "recentDatapoints": recent,
+        "threshold": watch.threshold,
+    });
+    evidence.to_string()
+}
+
+/// How an alarm is by the states of others, if that is another state.
+fn combine(view: &State, alarm: &Alarm, state: Option<AlarmState>, now: Timestamp) -> Option<Transition> {
+    let Subject::Alarms(rule) = &alarm.subject else { return None };
+    let Some(state) = state else {
+        return not_evaluated(alarm, "Its rule depends on a cycle of composite alarms.", now);
+    };
+    if state == alarm.standing.state {
+        return None;
+    }
+    let reason = format!("{} transitioned to {}: {}", alarm.arn(view.scope()), state.as_str(), rule);
+    let (evidence, since) = ("{}".to_owned(), Some(now));
+    let standing = Standing { state, reason, evidence, since, ..Standing::default() };
+    Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
+}
+
+/// What an alarm's action comes to, if it is a policy that goes steps.
+fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids) -> Option<Scaling> {
+    let (target, name, policy) = policy(view, action)?;
+    let Kind::Step(steps) = &policy.rule else { return None };
+    let service = view.service(&target.service).filter(|service| service.status == ServiceStatus::Active)?;
+    let distance = distance(steps, alarm)?;
+    let last = view.autoscaling().activities(&target.service).find(|activity| {
+        matches!(&activity.cause, Cause::Policy { name: of, .. } if of == name) && activity.obstacle.is_none()
+    });
+    let last = last.filter(|last| now.since(last.at) < steps.cooldown);
+    let desired = service.desired_count;
+    // Within the cooldown what was done counts: only what is more than that is added.
+    let to = target.bounds.clamp(steps.apply(last.map_or(desired, |last| last.from), distance));
+    let is_allowed = match to.cmp(&desired) {
+        std::cmp::Ordering::Greater => !target.suspended.scaling_out,
+        std::cmp::Ordering::Less => !target.suspended.scaling_in && last.is_none(),
+        std::cmp::Ordering::Equal => false,
+    };
+    let activity = is_allowed.then(|| Activity {
+        id: uuid(ids.number()),
+        at: now,
+        from: last.map_or(desired, |last| last.from),
+        to,
+        bounds: target.bounds,
+        cause: Cause::Policy { name: name.to_owned(), alarm: alarm.name.clone() },
+        inputs: format!(
+            "the metric of alarm {} was {distance:+.1} from its threshold, with {desired} tasks",
+            alarm.name
+        ),
+        obstacle: None,
+    })?;
+    Some(Scaling { service: target.service.clone(), generation: service.generation, activity })
+}
+
+/// The policy of an ARN.
+fn policy<'a>(view: &'a State, arn: &str) -> Option<(&'a Target, &'a str, &'a Policy)> {
+    let name = arn.rsplit_once(":policyName/")?.1;
+    let of = |target: &'a Target| {
+        let (name, policy) = target.policies.get_key_value(name)?;
+        (target.policy_arn(name, policy, view.scope()) == arn).then_some((target, name.as_str(), policy))
+    };
+    view.autoscaling().targets().find_map(of)
+}
+
+/// How far the newest figures of an alarm are from its threshold.
+fn distance(steps: &Steps, alarm: &Alarm) -> Option<f64> {
+    let Subject::Figures(watch) = &alarm.subject else { return None };
+    let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
+    let recent = &alarm.standing.recent;
+    let recent = &recent[recent.len().saturating_sub(needed)..];
+    let count = u32::try_from(recent.len()).ok().filter(|count| *count > 0)?;
+    let figure = match steps.aggregation {
+        Aggregation::Average => recent.iter().sum::<f64>() / f64::from(count),
+        Aggregation::Minimum => recent.iter().copied().fold(f64::INFINITY, f64::min),
+        Aggregation::Maximum => recent.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+    };
+    Some(figure - watch.threshold)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,299 @@
+//! Alarms by their figures, and steps that follow.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::plan;
+use crate::application_autoscaling::step::{Adjustment, Aggregation, Step, Steps};
+use crate::application_autoscaling::{Bounds, Command as Scale, Policy, Rule as Kind, Suspended, Target};
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use crate::cloudwatch::metric::{Metric, Point, Source, Statistic, Stats};
+use crate::cloudwatch::mute::MuteRule;
+use crate::cloudwatch::suppress::Suppressor;
+use crate::cloudwatch::{Alarm, Command as Change, Figures, Standing, Subject, Watch};
+use crate::command::Command;
+use crate::core::id::Ids;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::fixture::{Machine, START, definition, service, service_key};
+
+/// The same figure in every minute.
+struct Always(f64);
+
+impl Source for Always {
+    fn points(&self, _: &Metric, _: &str, from: Timestamp, until: Timestamp) -> Vec<Point> {
+        let minutes = std::iter::successors(Some(from), |at| Some(at.plus(super::MINUTE)));
+        let point = |at| Point { at, stats: Stats::of(self.0, 1.0) };
+        minutes.take_while(|at| *at < until).filter(|_| !self.0.is_nan()).map(point).collect()
+    }
+
+    fn metrics(&self, _: Option<&str>) -> Vec<Metric> {
+        Vec::new()
+    }
+}
+
+fn alarm(name: &str, subject: Subject, action: Option<String>) -> Command {
+    let spec = berth_proto::cloudwatch::v1::MetricAlarm {
+        alarm_actions: action.into_iter().collect(),
+        ..Default::default()
+    };
+    Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(Alarm {
+        name: name.to_owned(),
+        spec: Wire::new(spec),
+        subject,
+        is_enabled: true,
+        updated_at: START,
+        tags: BTreeMap::new(),
+        generation: 1,
+        standing: Standing::default(),
+        suppressor: None,
+    }))))
+}
+
+fn queue_is_long() -> Subject {
+    let (metric, statistic) = (Metric::new("Shop", "queue", []), Statistic::Average);
+    Subject::Figures(Watch {
+        of: Figures::Metric { metric, statistic, unit: String::new() },
+        period: Duration::from_secs(60),
+        need: Need { breaching: 2, of: 3 },
+        threshold: 50.0,
+        comparison: Comparison::Above,
+        missing: Missing::Missing,
+    })
+}
+
+fn settle(machine: &mut Machine, value: f64) {
+    for _ in 0..5 {
+        let plan = plan(&machine.state, &Always(value), machine.now, &mut Ids::from_seed(1));
+        plan.commands.into_iter().for_each(|command| drop(machine.must(command)));
+    }
+}
+
+fn states(machine: &Machine) -> Vec<AlarmState> {
+    machine.state.cloudwatch().alarms().map(|alarm| alarm.standing.state).collect()
+}
+
+#[test]
+fn alarms_follow_their_figures_and_others_follow_them() {
+    use crate::cloudwatch::evaluate::AlarmState::{Alarm, InsufficientData, Ok};
+    let mut machine = Machine::new();
+    machine.must(alarm("long", queue_is_long(), None));
+    machine.must(alarm("page", Subject::Alarms("ALARM(long) AND NOT FALSE".to_owned()), None));
+    for (value, expected) in
+        [(f64::NAN, [InsufficientData, Ok]), (40.0, [Ok, Ok]), (60.0, [Alarm, Alarm]), (50.0, [Ok, Ok])]
+    {
+        settle(&mut machine, value);
+        assert_eq!(states(&machine), expected, "{value}");
+    }
+    let history: Vec<_> = machine.state.cloudwatch().history().map(|item| item.summary.as_str()).collect();
+    assert_eq!(history.iter().filter(|summary| **summary == "Alarm updated from OK to ALARM").count(), 2);
+    let long = machine.state.cloudwatch().alarm("long").unwrap();
+    let expected =
+        "was not greater than the threshold (50.0) (minimum 2 datapoints for ALARM -> OK transition).";
+    assert!(long.standing.reason.ends_with(expected), "{}", long.standing.reason);
+}
+
+#[test]
+fn an_alarm_has_a_service_go_a_step_at_a_time() {
+    let mut machine = Machine::new();
+    let web = definition("web", 1, 100, 100);
+    machine.define(&web);
+    machine.create(&service("web", 4, &web.key));
+    let step = |lower, upper, adjustment| Step { lower: Some(lower), upper, adjustment };
+    let policy = Policy {
+        id: "1".to_owned(),
+        created_at: START,
+        spec: Wire::default(),
+        rule: Kind::Step(Steps {
+            adjustment: Adjustment::Change,
+            steps: vec![step(0.0, Some(20.0), 2), step(20.0, None, 3)],
+            least: 0,
+            cooldown: Duration::from_secs(300),
+            aggregation: Aggregation::Average,
+        }),
+    };
+    let target = Target {
+        id: "1".to_owned(),
+        service: service_key("web"),
+        bounds: Bounds { min: 1, max: 10 },
+        role_arn: String::new(),
+        suspended: Suspended::default(),
+        created_at: START,
+        tags: BTreeMap::new(),
+        policies: BTreeMap::from([("queue".to_owned(), policy.clone())]),
+        schedules: BTreeMap::new(),
+        generation: 1,
+    };
+    let arn = target.policy_arn("queue", &policy, machine.state.scope());
+    machine.must(Command::Autoscaling(Box::new(Scale::PutTarget(Box::new(target)))));
+    machine.must(alarm("long", queue_is_long(), Some(arn)));
+    let count = |machine: &Machine| machine.state.service(&service_key("web")).unwrap().desired_count;
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 6, "one breach is one step");
+    machine.now = machine.now.plus(Duration::from_secs(299));
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 6);
+    machine.now = machine.now.plus(Duration::from_secs(10));
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 8, "it is still too long");
+
+    // Nothing follows while the alarm is muted, or its actions are off, and then it goes on.
+    let rule = MuteRule {
+        name: "work".into(),
+        description: String::new(),
+        expression: "cron(* * * * *)".into(),
+        timezone: String::new(),
+        duration: "PT1H".into(),
+        alarms: vec!["long".into()],
+        start: None,
+        end: None,
+        updated_at: START,
+        tags: BTreeMap::new(),
+    };
+    machine.must(Command::Cloudwatch(Box::new(Change::PutMute(Box::new(rule)))));
+    machine.now = machine.now.plus(Duration::from_secs(310));
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 8, "it is muted");
+    machine.must(Command::Cloudwatch(Box::new(Change::DeleteMute("work".into()))));
+    let known = machine.state.cloudwatch().alarm("long").unwrap().clone();
+    let enabled = |is_enabled, generation| {
+        let alarm = Alarm { is_enabled, generation, ..known.clone() };
+        Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(alarm))))
+    };
+    machine.must(enabled(false, 2));
+    settle(&mut machine, 40.0);
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 8, "its actions are off");
+    machine.must(enabled(true, 3));
+    settle(&mut machine, 60.0);
+    assert_eq!(count(&machine), 10, "it rings on");
+}
+
+/// The rows of the guide: the alarm rings at the second minute, the other has two minutes to come, and three after it left.
+#[test]
+fn actions_wait_for_the_alarm_that_keeps_them_back() {
+    const ACTION: &str = "arn:aws:sns:us-east-1:000000000000:people";
+    // When the other changes, when the alarm is well again, and when the first action is over.
+    let rows: [(&[u64], Option<u64>, Option<u64>); 5] = [
+        (&[], None, Some(4)),
+        (&[3], None, None),
+        (&[], Some(3), Some(5)),
+        (&[1], None, None),
+        (&[3, 6], None, Some(9)),
+    ];
+    for (turns, well, expected) in rows {
+        let mut machine = Machine::new();
+        let quiet = Subject::Alarms("FALSE".to_owned());
+        machine.must(alarm("other", quiet.clone(), None));
+        machine.must(alarm("page", quiet, None));
+        let (mut page, begin) =
+            (machine.state.cloudwatch().alarm("page").unwrap().clone(), machine.now.plus(super::MINUTE));
+        page.spec = Wire::new(berth_proto::cloudwatch::v1::MetricAlarm {
+            alarm_actions: vec![ACTION.to_owned()],
+            ok_actions: vec![ACTION.to_owned()],
+            ..Default::default()
+        });
+        let minutes = |count| Duration::from_secs(60 * count);
+        page.suppressor =
+            Some(Suppressor { alarm: "other".to_owned(), wait: minutes(2), extension: minutes(3) });
+        let put = |machine: &mut Machine, alarm: &Alarm, is_ringing: bool| {
+            let rule = if is_ringing { "TRUE" } else { "FALSE" };
+            let known = machine.state.cloudwatch().alarm(&alarm.name).unwrap().generation;
+            let subject = Subject::Alarms(rule.to_owned());
+            let next = Alarm { subject, generation: known + 1, ..alarm.clone() };
+            machine.must(Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(next)))));
+        };
+        let other = machine.state.cloudwatch().alarm("other").unwrap().clone();
+        let mut acted = None;
+        for minute in 0..12 {
+            machine.now = begin.plus(minutes(minute));
+            if minute == 2 {
+                put(&mut machine, &page, true);
+            }
+            if well == Some(minute) {
+                put(&mut machine, &page, false);
+            }
+            if let Some(turn) = turns.iter().position(|turn| *turn == minute) {
+                put(&mut machine, &other, turn % 2 == 0);
+            }
+            settle(&mut machine, 0.0);
+            let done = &machine.state.cloudwatch().alarm("page").unwrap().standing.done;
+            if minute >= 2 && !done.is_empty() {
+                acted.get_or_insert(minute);
+            }
+        }
+        assert_eq!(acted, expected, "{turns:?} {well:?}");
+    }
+}
+
+fn with_expression(text: &str) -> Subject {
+    let Subject::Figures(watch) = queue_is_long() else { unreachable!() };
+    let query = berth_proto::cloudwatch::v1::MetricDataQuery {
+        id: Some("e".to_owned()),
+        expression: Some(text.to_owned()),
+        period: Some(60),
+        ..Default::default()
+    };
+    Subject::Figures(Watch { of: Figures::Math(vec![Wire::new(query)]), ..watch })
+}
+
+fn standing<'a>(machine: &'a Machine, name: &str) -> &'a Standing {
+    &machine.state.cloudwatch().alarm(name).unwrap().standing
+}
+
+#[test]
+fn a_stored_alarm_that_cannot_be_evaluated_says_why_and_others_go_on() {
+    let mut machine = Machine::new();
+    let sum = |terms| with_expression(&format!("TIME_SERIES(0){}", "+1".repeat(terms)));
+    machine.must(alarm("huge", sum(10_000), None));
+    machine.must(alarm("large", sum(2_000), None));
+    machine.must(alarm("one", Subject::Alarms("NOT ALARM(other)".to_owned()), None));
+    machine.must(alarm("other", Subject::Alarms("ALARM(one)".to_owned()), None));
+    settle(&mut machine, 0.0);
+    assert_eq!(standing(&machine, "large").state, AlarmState::Alarm);
+    for (name, cause) in [("huge", "20014 characters, and the limit is 2048"), ("one", "a cycle")] {
+        let Standing { state, reason, .. } = standing(&machine, name);
+        assert_eq!(*state, AlarmState::InsufficientData);
+        assert!(reason.starts_with("The alarm is not evaluated.") && reason.contains(cause), "{reason}");
+    }
+    assert!(plan(&machine.state, &Always(0.0), machine.now, &mut Ids::from_seed(1)).is_quiet());
+}
+
+#[test]
+fn a_panic_affects_one_alarm_until_it_can_be_evaluated_again() {
+    struct Broken;
+    impl Source for Broken {
+        fn points(&self, _: &Metric, _: &str, _: Timestamp, _: Timestamp) -> Vec<Point> {
+            panic!("a defect")
+        }
+
+        fn metrics(&self, _: Option<&str>) -> Vec<Metric> {
+            Vec::new()
+        }
+    }
+    let mut machine = Machine::new();
+    machine.must(alarm("broken", queue_is_long(), None));
+    machine.must(alarm("fine", with_expression("TIME_SERIES(60)"), None));
+    for command in plan(&machine.state, &Broken, machine.now, &mut Ids::from_seed(1)).commands {
+        machine.must(command);
+    }
+    assert_eq!(states(&machine), [AlarmState::InsufficientData, AlarmState::Alarm]);
+    assert!(standing(&machine, "broken").reason.contains("Internal error"));
+    settle(&mut machine, f64::NAN);
+    assert!(standing(&machine, "broken").reason.starts_with("Insufficient Data"));
+}
+
+#[test]
+fn a_long_chain_of_composite_alarms_is_walked_once() {
+    let mut machine = Machine::new();
+    machine.must(alarm("0", Subject::Alarms("TRUE".to_owned()), None));
+    // There are 2^150 paths from the last to the first.
+    for below in 0..150 {
+        let rule = format!("ALARM({below}) AND NOT OK({below})");
+        machine.must(alarm(&(below + 1).to_string(), Subject::Alarms(rule), None));
+    }
+    settle(&mut machine, 0.0);
+    assert_eq!(states(&machine), [AlarmState::Alarm; 151]);
+    let reaches = |wanted| machine.state.cloudwatch().reaches(&["150"], wanted, machine.state.scope());
+    assert!(reaches("0") && !reaches("another"));
+}

@@ -1,0 +1,408 @@
+//! What makes and changes alarms.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_proto::cloudwatch::v1 as pb;
+
+use super::mute::put_rule;
+use super::{check_names, check_unit, combination, invalid, missing, tags};
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use crate::cloudwatch::limits::ALARMS;
+use crate::cloudwatch::metric::{Metric, NoStatistic, Statistic};
+use crate::cloudwatch::mute::MuteRule;
+use crate::cloudwatch::rule::Rule;
+use crate::cloudwatch::suppress::Suppressor;
+use crate::cloudwatch::{
+    Alarm, Command as Change, Figures, Standing, Subject, Transition, Watch, is_url, name_in, query,
+};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::tag::TAGS_PER_RESOURCE;
+use crate::core::wire::Wire;
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// Source: CloudWatch API, `AlarmName`, `AlarmDescription`, `AlarmActions`, `MetricDataQueries`, `AlarmRule`, `StateReason`.
+const NAME_LENGTH: usize = 255;
+const DESCRIPTION_LENGTH: usize = 1_024;
+const ACTIONS: usize = 5;
+const QUERIES: usize = 10;
+const RULE_LENGTH: usize = 10_240;
+const CHILDREN: usize = 100;
+const REASON_LENGTH: usize = 1_023;
+/// Alarms of one call.
+const NAMES: usize = 100;
+/// Seconds that an alarm may look back, and those that one with long periods may.
+const DAY_S: i64 = 86_400;
+
+/// PutMetricAlarm. One of that name is replaced as a whole, and stays in its state.
+pub fn put(request: &pb::PutMetricAlarmRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
+    let spec = pb::MetricAlarm {
+        alarm_name: request.alarm_name.clone(),
+        alarm_description: request.alarm_description.clone(),
+        ok_actions: request.ok_actions.clone(),
+        alarm_actions: request.alarm_actions.clone(),
+        insufficient_data_actions: request.insufficient_data_actions.clone(),
+        metric_name: request.metric_name.clone(),
+        namespace: request.namespace.clone(),
+        statistic: request.statistic.clone(),
+        extended_statistic: request.extended_statistic.clone(),
+        evaluate_low_sample_count_percentile: request.evaluate_low_sample_count_percentile.clone(),
+        dimensions: request.dimensions.clone(),
+        period: request.period,
+        unit: request.unit.clone(),
+        evaluation_periods: request.evaluation_periods,
+        datapoints_to_alarm: request.datapoints_to_alarm,
+        threshold: request.threshold,
+        comparison_operator: request.comparison_operator.clone(),
+        treat_missing_data: request.treat_missing_data.clone(),
+        metrics: request.metrics.clone(),
+        ..pb::MetricAlarm::default()
+    };
+    refuse_unsupported(request)?;
+    let subject = (Subject::Figures(watch(request)?), None);
+    accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
+}
+
+/// PutCompositeAlarm.
+pub fn put_composite(
+    request: &pb::PutCompositeAlarmRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<()> {
+    if request.action_configuration.is_some() {
+        return Err(invalid("ActionConfiguration is not supported yet."));
+    }
+    let suppressor = suppressor(request, view)?;
+    let text = request.alarm_rule();
+    if text.len() > RULE_LENGTH {
+        return Err(invalid(format!("AlarmRule has at most {RULE_LENGTH} characters.")));
+    }
+    let rule = Rule::parse(text, view.scope()).map_err(|error| invalid(error.to_string()))?;
+    let children = rule.alarms();
+    if children.len() > CHILDREN {
+        return Err(invalid(format!("AlarmRule names at most {CHILDREN} alarms.")));
+    }
+    if let Some(lost) = children.iter().find(|name| view.cloudwatch().alarm(name).is_none()) {
+        return Err(invalid(format!("AlarmRule names the alarm {lost}, which is not there.")));
+    }
+    if view.cloudwatch().reaches(&children, request.alarm_name(), view.scope()) {
+        return Err(invalid("AlarmRule would have the alarm follow itself."));
+    }
+    let spec = pb::MetricAlarm {
+        alarm_name: request.alarm_name.clone(),
+        alarm_description: request.alarm_description.clone(),
+        ok_actions: request.ok_actions.clone(),
+        alarm_actions: request.alarm_actions.clone(),
+        insufficient_data_actions: request.insufficient_data_actions.clone(),
+        ..pb::MetricAlarm::default()
+    };
+    let subject = (Subject::Alarms(text.to_owned()), suppressor);
+    accept(spec, subject, (request.actions_enabled, &request.tags), view, admission)
+}
+
+/// The alarm that keeps the actions back, which needs both of its times.
+fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Option<Suppressor>, ApiError> {
+    let time = |name: &str, given: Option<i32>| {
+        let time = given.map(|given| u64::try_from(given).map(Duration::from_secs));
+        time.transpose().map_err(|_| invalid(format!("{name} is a number of seconds, not a negative one.")))
+    };
+    let wait = time("ActionsSuppressorWaitPeriod", request.actions_suppressor_wait_period)?;
+    let extension = time("ActionsSuppressorExtensionPeriod", request.actions_suppressor_extension_period)?;
+    match (request.actions_suppressor.as_deref(), wait, extension) {
+        (None | Some(""), None, None) => Ok(None),
+        (Some(text), Some(wait), Some(extension)) if !text.is_empty() => {
+            let alarm = name_in(text, view.scope()).and_then(|name| view.cloudwatch().alarm(name));
+            if alarm.is_none_or(|alarm| alarm.name == request.alarm_name()) {
+                return Err(invalid(format!("ActionsSuppressor {text} is no other alarm of this region.")));
+            }
+            Ok(Some(Suppressor { alarm: text.to_owned(), wait, extension }))
+        }
+        _ => Err(combination(
+            "ActionsSuppressor, ActionsSuppressorWaitPeriod and ActionsSuppressorExtensionPeriod are given together.",
+        )),
+    }
+}
+
+fn accept(
+    spec: pb::MetricAlarm,
+    (subject, suppressor): (Subject, Option<Suppressor>),
+    (is_enabled, given): (Option<bool>, &[pb::Tag]),
+    view: &State,
+    admission: &Admission,
+) -> Accepted<()> {
+    let name = spec.alarm_name().to_owned();
+    if name.is_empty() || name.chars().count() > NAME_LENGTH || name.chars().any(char::is_control) {
+        return Err(invalid(format!("AlarmName has 1 to {NAME_LENGTH} characters: {name:?}.")));
+    }
+    if spec.alarm_description().chars().count() > DESCRIPTION_LENGTH {
+        return Err(invalid(format!("AlarmDescription has at most {DESCRIPTION_LENGTH} characters.")));
+    }
+    for actions in [&spec.ok_actions, &spec.alarm_actions, &spec.insufficient_data_actions] {
+        if actions.len() > ACTIONS {
+            return Err(invalid(format!("An alarm has at most {ACTIONS} actions for each state.")));
+        }
+        if let Some(wrong) = actions.iter().find(|action| !action.starts_with("arn:") && !is_url(action)) {
+            return Err(invalid(format!("Invalid arn syntax: {wrong}")));
+        }
+    }
+    let known = view.cloudwatch().alarm(&name);
+    if known.is_none() && view.cloudwatch().alarms().count() >= ALARMS {
+        let text = format!("There are {ALARMS} alarms already, which is the limit.");
+        return Err(ApiError::new(Exception::AlarmLimitExceeded, text));
+    }
+    if known.is_some_and(|known| known.is_composite() != matches!(subject, Subject::Alarms(_))) {
+        return Err(invalid(format!("There is an alarm {name} of another kind.")));
+    }
+    // Those of an alarm that is there are changed by themselves.
+    let tags = match known {
+        Some(known) => known.tags.clone(),
+        None => tags(given)?,
+    };
+    let alarm = Alarm {
+        name,
+        spec: Wire::new(spec),
+        subject,
+        is_enabled: is_enabled.unwrap_or(true),
+        updated_at: admission.now,
+        tags,
+        generation: known.map_or(0, |known| known.generation) + 1,
+        standing: Standing::default(),
+        suppressor,
+    };
+    Ok(((), put_alarm(alarm)))
+}
+
+fn put_alarm(alarm: Alarm) -> Command {
+    Command::Cloudwatch(Box::new(Change::PutAlarm(Box::new(alarm))))
+}
+
+fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiError> {
+    let window = request.evaluation_window.as_ref();
+    let asked = [
+        (
+            !matches!(request.evaluate_low_sample_count_percentile(), "" | "evaluate"),
+            "Another EvaluateLowSampleCountPercentile than evaluate",
+        ),
+        (request.threshold_metric_id.is_some(), "ThresholdMetricId"),
+        (window.is_some_and(|window| window.wall_clock_window.is_some()), "A WallClockWindow"),
+        (request.warm_up_configuration.is_some(), "WarmUpConfiguration"),
+        (request.evaluation_criteria.is_some(), "EvaluationCriteria"),
+        (request.evaluation_interval.is_some(), "EvaluationInterval"),
+        (request.action_configuration.is_some(), "ActionConfiguration"),
+    ];
+    match asked.into_iter().find(|(asked, _)| *asked) {
+        Some((_, what)) => Err(invalid(format!("{what} of an alarm is not supported yet."))),
+        None => Ok(()),
+    }
+}
+
+fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
+    let (of, period) = if request.metrics.is_empty() { metric(request)? } else { math(request)? };
+    let count = |name: &str, given: Option<i32>| {
+        given
+            .map(|given| {
+                let count = u32::try_from(given).ok().filter(|count| *count > 0);
+                count.ok_or_else(|| invalid(format!("{name} is at least 1, not {given}.")))
+            })
+            .transpose()
+    };
+    let of_count = count("EvaluationPeriods", request.evaluation_periods)?
+        .ok_or_else(|| missing("EvaluationPeriods"))?;
+    let breaching = count("DatapointsToAlarm", request.datapoints_to_alarm)?.unwrap_or(of_count);
+    if breaching > of_count {
+        return Err(invalid("DatapointsToAlarm can not be more than EvaluationPeriods."));
+    }
+    let seconds = i64::try_from(period.as_secs()).unwrap_or(i64::MAX);
+    let longest = if seconds >= 3_600 { 7 * DAY_S } else { DAY_S };
+    if seconds.saturating_mul(i64::from(of_count)) > longest {
+        return Err(combination(
+            "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= 86400), or than a week with periods of an hour or more.",
+        ));
+    }
+    let operator = request.comparison_operator();
+    let comparison = Comparison::parse(operator).ok_or_else(|| {
+        invalid(format!(
+            "ComparisonOperator {operator:?} is not supported: GreaterThanOrEqualToThreshold, GreaterThanThreshold, \
+             LessThanThreshold and LessThanOrEqualToThreshold are."
+        ))
+    })?;
+    let text = request.treat_missing_data();
+    let missing = Missing::parse(text).ok_or_else(|| {
+        invalid(format!("TreatMissingData is breaching, notBreaching, ignore or missing, not {text:?}."))
+    })?;
+    let threshold = request
+        .threshold
+        .filter(|threshold| threshold.is_finite())
+        .ok_or_else(|| super::missing("Threshold"))?;
+    Ok(Watch { of, period, need: Need { breaching, of: of_count }, threshold, comparison, missing })
+}
+
+fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiError> {
+    check_names(request.namespace(), request.metric_name(), &request.dimensions)?;
+    check_unit(request.unit())?;
+    let given = match (request.statistic.as_deref(), request.extended_statistic.as_deref()) {
+        (Some(given), None) | (None, Some(given)) => given,
+        (None, None) => return Err(missing("Statistic")),
+        (Some(_), Some(_)) => return Err(combination("An alarm has either Statistic or ExtendedStatistic.")),
+    };
+    let statistic: Statistic = given.parse().map_err(|error: NoStatistic| invalid(error.to_string()))?;
+    if statistic.percent().is_some() != request.extended_statistic.is_some() {
+        return Err(invalid(format!(
+            "Percentiles are an ExtendedStatistic, and others a Statistic: {given}."
+        )));
+    }
+    let period = query::period(request.period.ok_or_else(|| missing("Period"))?).map_err(invalid)?;
+    let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
+    Ok((Figures::Metric { metric, statistic, unit: request.unit().to_owned() }, period))
+}
+
+fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiError> {
+    let is_given = request.metric_name.is_some()
+        || request.namespace.is_some()
+        || request.statistic.is_some()
+        || request.extended_statistic.is_some()
+        || request.period.is_some()
+        || request.unit.is_some()
+        || !request.dimensions.is_empty();
+    if is_given {
+        return Err(combination(
+            "An alarm has either Metrics, or MetricName, Namespace, Dimensions, Period, Unit and Statistic.",
+        ));
+    }
+    if request.metrics.len() > QUERIES {
+        return Err(invalid(format!("Metrics has at most {QUERIES} elements.")));
+    }
+    let queries = query::parse(&request.metrics).map_err(invalid)?;
+    if queries.iter().filter(|query| query.is_returned).count() != 1 {
+        return Err(invalid("Exactly one element of Metrics has ReturnData as true."));
+    }
+    let periods =
+        request.metrics.iter().filter_map(|query| query.metric_stat.as_ref()?.period.or(query.period));
+    let seconds = periods.max().ok_or_else(|| invalid("Metrics has at least one metric."))?;
+    let queries = request.metrics.iter().cloned().map(Wire::new).collect();
+    Ok((Figures::Math(queries), query::period(seconds).map_err(invalid)?))
+}
+
+/// DeleteAlarms. Names that no alarm has are passed over.
+pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Option<Command>), ApiError> {
+    let found = found(&request.alarm_names, view)?;
+    if found.iter().filter(|alarm| alarm.is_composite()).count() > 1 {
+        return Err(invalid("One call deletes at most one composite alarm."));
+    }
+    let names: Vec<String> = found.iter().map(|alarm| alarm.name.clone()).collect();
+    let parents = view.cloudwatch().alarms().filter(|alarm| !names.contains(&alarm.name));
+    for parent in parents {
+        let Subject::Alarms(rule) = &parent.subject else { continue };
+        let rule = Rule::parse(rule, view.scope()).map_err(|error| invalid(error.to_string()))?;
+        if let Some(child) = rule.alarms().into_iter().find(|child| names.iter().any(|name| name == child)) {
+            let text = format!("The alarm {child} is in the rule of the composite alarm {}.", parent.name);
+            return Err(ApiError::new(Exception::ResourceConflict, text));
+        }
+    }
+    let command = (!names.is_empty()).then(|| Command::Cloudwatch(Box::new(Change::DeleteAlarms(names))));
+    Ok(((), command))
+}
+
+fn found<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiError> {
+    if names.is_empty() || names.len() > NAMES {
+        return Err(invalid(format!("AlarmNames has 1 to {NAMES} elements.")));
+    }
+    Ok(names.iter().filter_map(|name| view.cloudwatch().alarm(name)).collect())
+}
+
+/// EnableAlarmActions and DisableAlarmActions.
+pub fn enable(names: &[String], is_enabled: bool, view: &State) -> Result<((), Option<Command>), ApiError> {
+    let changed = found(names, view)?.into_iter().filter(|alarm| alarm.is_enabled != is_enabled);
+    let commands: Vec<Command> =
+        changed.map(|alarm| put_alarm(Alarm { is_enabled, ..next_of(alarm) })).collect();
+    Ok(((), (!commands.is_empty()).then_some(Command::Together(commands))))
+}
+
+fn next_of(alarm: &Alarm) -> Alarm {
+    Alarm { generation: alarm.generation + 1, ..alarm.clone() }
+}
+
+/// SetAlarmState. The next look at its figures has the last word.
+pub fn set_state(
+    request: &pb::SetAlarmStateRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<()> {
+    let name = request.alarm_name();
+    let alarm = view.cloudwatch().alarm(name).ok_or_else(|| no_alarm(name))?;
+    let state = AlarmState::parse(request.state_value())
+        .ok_or_else(|| invalid("StateValue is OK, ALARM or INSUFFICIENT_DATA."))?;
+    if request.state_reason().is_empty() || request.state_reason().chars().count() > REASON_LENGTH {
+        return Err(invalid(format!("StateReason has 1 to {REASON_LENGTH} characters.")));
+    }
+    let evidence: serde_json::Value = match request.state_reason_data() {
+        "" => serde_json::Value::Null,
+        text => serde_json::from_str(text).map_err(|error| {
+            ApiError::new(Exception::InvalidFormat, format!("StateReasonData is no JSON: {error}"))
+        })?,
+    };
+    let recent =
+        evidence["recentDatapoints"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_f64);
+    let standing = Standing {
+        state,
+        reason: request.state_reason().to_owned(),
+        evidence: request.state_reason_data().to_owned(),
+        since: Some(admission.now),
+        recent: recent.collect(),
+        done: Vec::new(),
+    };
+    let transition = Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing };
+    Ok(((), Command::Cloudwatch(Box::new(Change::SetStates(vec![transition])))))
+}
+
+fn no_alarm(name: &str) -> ApiError {
+    ApiError::new(Exception::AlarmNotFound, format!("There is no alarm {name}."))
+}
+
+/// TagResource and UntagResource.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let known = tagged(arn, view)?;
+    let mut changed = known.tags().clone();
+    changed.retain(|key, _| !remove.contains(key));
+    changed.extend(tags(put)?);
+    if changed.len() > TAGS_PER_RESOURCE {
+        return Err(invalid(format!("An alarm has at most {TAGS_PER_RESOURCE} tags.")));
+    }
+    let command = match known {
+        Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_of(known) }),
+        Tagged::Mute(known) => put_rule(MuteRule { tags: changed, ..known.clone() }),
+    };
+    Ok(((), command))
+}
+
+/// ListTagsForResource.
+pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let tag =
+        |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+    Ok(tagged(arn, view)?.tags().iter().map(tag).collect())
+}
+
+/// What can have tags.
+enum Tagged<'a> {
+    Alarm(&'a Alarm),
+    Mute(&'a MuteRule),
+}
+
+impl Tagged<'_> {
+    fn tags(&self) -> &BTreeMap<String, String> {
+        match self {
+            Self::Alarm(alarm) => &alarm.tags,
+            Self::Mute(rule) => &rule.tags,
+        }
+    }
+}
+
+fn tagged<'a>(arn: &str, view: &'a State) -> Result<Tagged<'a>, ApiError> {
+    let alarm = view.cloudwatch().alarms().find(|alarm| alarm.arn(view.scope()) == arn);
+    let mute = || view.cloudwatch().mutes().find(|rule| rule.arn(view.scope()) == arn);
+    alarm.map(Tagged::Alarm).or_else(|| mute().map(Tagged::Mute)).ok_or_else(|| {
+        ApiError::new(Exception::ResourceNotFound, format!("The resource {arn} can't be found."))
+    })
+}

@@ -1,0 +1,185 @@
+//! Figures that are asked for.
+
+use std::time::Duration;
+
+use berth_proto::cloudwatch::v1 as pb;
+
+use super::{check_names, combination, invalid, missing};
+use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_REQUEST};
+use crate::cloudwatch::metric::{KEPT, Metric, Source, Statistic, floor, fold};
+use crate::cloudwatch::page::{Cursor, Pages, Part, Scan};
+use crate::cloudwatch::query::{self, Range};
+use crate::cloudwatch::search::MOST;
+use crate::core::error::{ApiError, Exception};
+use crate::core::time::Timestamp;
+
+/// Data points of one page.
+const FIGURES: usize = 100_800;
+/// Figures of one metric, for GetMetricStatistics.
+const DATAPOINTS: u128 = 1_440;
+
+fn range(
+    from: Option<&prost_types::Timestamp>,
+    until: Option<&prost_types::Timestamp>,
+) -> Result<Range, ApiError> {
+    let from = Timestamp::from_message(from.ok_or_else(|| missing("StartTime"))?);
+    let until = Timestamp::from_message(until.ok_or_else(|| missing("EndTime"))?);
+    if until <= from {
+        return Err(combination("The parameter StartTime must be less than the parameter EndTime."));
+    }
+    Ok(Range { from, until, anchor: Timestamp::default() })
+}
+
+/// GetMetricData.
+pub fn figures(
+    request: &pb::GetMetricDataRequest,
+    source: &dyn Source,
+    now: Timestamp,
+) -> Result<pb::GetMetricDataResponse, ApiError> {
+    let mut range = range(request.start_time.as_ref(), request.end_time.as_ref())?;
+    // Before and after there is nothing, of which functions would make a figure for each minute.
+    range.from = range.from.max(now.minus(KEPT));
+    range.until = range.until.min(now.plus(KEPT));
+    if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > METRIC_QUERIES {
+        return Err(invalid(format!("MetricDataQueries has 1 to {METRIC_QUERIES} elements.")));
+    }
+    let queries = query::parse(&request.metric_data_queries).map_err(invalid)?;
+    let scan = match request.scan_by() {
+        "" | "TimestampDescending" => Scan::Descending,
+        "TimestampAscending" => Scan::Ascending,
+        other => {
+            return Err(invalid(format!(
+                "ScanBy is TimestampDescending or TimestampAscending, not {other:?}."
+            )));
+        }
+    };
+    let size = request
+        .max_datapoints
+        .and_then(|most| usize::try_from(most).ok())
+        .unwrap_or(FIGURES)
+        .clamp(1, FIGURES);
+    let cursor = match request.next_token() {
+        "" => None,
+        token => Some(Cursor::parse(token).ok_or_else(|| {
+            ApiError::new(Exception::InvalidNextToken, "Invalid NextToken. Use that of the previous page.")
+        })?),
+    };
+    let pages = Pages { queries: &queries, source, range, scan, size, budget: POINTS_PER_REQUEST };
+    let page = pages.page(cursor).map_err(invalid)?;
+    let mut messages = Vec::new();
+    for id in page.cut {
+        let text =
+            format!("The search of {id} found more than {MOST} metrics: the first {MOST} are looked at.");
+        messages.push(message("MaxMetricsExceeded", text));
+    }
+    Ok(pb::GetMetricDataResponse {
+        metric_data_results: page.parts.into_iter().map(result).collect(),
+        next_token: page.next.map(|cursor| cursor.to_string()),
+        messages,
+    })
+}
+
+fn message(code: &str, text: String) -> pb::MessageData {
+    pb::MessageData { code: Some(code.to_owned()), value: Some(text) }
+}
+
+fn result(part: Part<'_>) -> pb::MetricDataResult {
+    let more = || message("MaxDatapointsExceeded", "Use NextToken to get the remaining data points.".into());
+    pb::MetricDataResult {
+        id: Some(part.id.to_owned()),
+        label: Some(part.label),
+        timestamps: part.points.iter().map(|(at, _)| at.to_message()).collect(),
+        values: part.points.iter().map(|(_, value)| *value).collect(),
+        status_code: Some(if part.is_complete { "Complete" } else { "PartialData" }.to_owned()),
+        messages: (!part.is_complete).then(more).into_iter().collect(),
+    }
+}
+
+/// GetMetricStatistics.
+pub fn statistics(
+    request: &pb::GetMetricStatisticsRequest,
+    source: &dyn Source,
+) -> Result<pb::GetMetricStatisticsResponse, ApiError> {
+    check_names(request.namespace(), request.metric_name(), &request.dimensions)?;
+    let range = range(request.start_time.as_ref(), request.end_time.as_ref())?;
+    let period = query::period(request.period.ok_or_else(|| missing("Period"))?).map_err(invalid)?;
+    if request.statistics.is_empty() && request.extended_statistics.is_empty() {
+        return Err(missing("Statistics"));
+    }
+    let asked = request.statistics.iter().chain(&request.extended_statistics);
+    let asked: Vec<Statistic> = asked
+        .map(|name| name.parse())
+        .collect::<Result<_, _>>()
+        .map_err(|error: crate::cloudwatch::metric::NoStatistic| invalid(error.to_string()))?;
+    let count = range.until.since(range.from).as_millis() / period.max(Duration::from_secs(1)).as_millis();
+    if count > DATAPOINTS {
+        return Err(combination(format!(
+            "You have requested up to {count} datapoints, which exceeds the limit of {DATAPOINTS}. You may reduce the \
+             datapoints requested by increasing Period, or decreasing the time range."
+        )));
+    }
+    let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
+    let from = floor(range.from, period, range.anchor);
+    let percentiles = asked.iter().filter(|statistic| statistic.percent().is_some());
+    let percentiles: Vec<_> = percentiles
+        .map(|statistic| {
+            let series = query::series(&metric, (*statistic, request.unit()), period, source, range);
+            (statistic.to_string(), series)
+        })
+        .collect();
+    let points = fold(&source.points(&metric, request.unit(), from, range.until), period, range.anchor);
+    let datapoints = points.iter().map(|point| {
+        let figure = |statistic| asked.contains(&statistic).then(|| point.stats.get(statistic));
+        let extended =
+            percentiles.iter().filter_map(|(name, series)| Some((name.clone(), *series.get(&point.at)?)));
+        pb::Datapoint {
+            extended_statistics: extended.collect(),
+            timestamp: Some(point.at.to_message()),
+            sample_count: figure(Statistic::SampleCount),
+            average: figure(Statistic::Average),
+            sum: figure(Statistic::Sum),
+            minimum: figure(Statistic::Minimum),
+            maximum: figure(Statistic::Maximum),
+            unit: Some(if request.unit().is_empty() { "None" } else { request.unit() }.to_owned()),
+        }
+    });
+    Ok(pb::GetMetricStatisticsResponse { label: Some(metric.name.clone()), datapoints: datapoints.collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cloudwatch::metric::Point;
+
+    /// So many metrics, of which there are no figures.
+    struct Silent(usize);
+
+    impl Source for Silent {
+        fn points(&self, _: &Metric, _: &str, _: Timestamp, _: Timestamp) -> Vec<Point> {
+            Vec::new()
+        }
+
+        fn metrics(&self, _: Option<&str>) -> Vec<Metric> {
+            (0..self.0).map(|number| Metric::new("Shop", &format!("orders{number}"), [])).collect()
+        }
+    }
+
+    #[test]
+    fn who_searches_is_told_when_not_all_was_looked_at() {
+        let now = Timestamp::from_unix_ms(1_800_000_000_000);
+        let request = pb::GetMetricDataRequest {
+            metric_data_queries: vec![pb::MetricDataQuery {
+                id: Some("s".to_owned()),
+                expression: Some("REMOVE_EMPTY(SEARCH('Namespace=\"Shop\"', 'Sum', 60))".to_owned()),
+                ..pb::MetricDataQuery::default()
+            }],
+            start_time: Some(now.minus(Duration::from_secs(600)).to_message()),
+            end_time: Some(now.to_message()),
+            ..pb::GetMetricDataRequest::default()
+        };
+        for (metrics, expected) in [(MOST, None), (MOST + 1, Some("MaxMetricsExceeded"))] {
+            let answer = figures(&request, &Silent(metrics), now).unwrap();
+            assert_eq!(answer.messages.first().map(pb::MessageData::code), expected, "{metrics}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! What people measure themselves.
+
+use std::time::Duration;
+
+use berth_proto::cloudwatch::v1 as pb;
+
+use super::{check_names, check_unit, combination, cut, invalid, missing};
+use crate::cloudwatch::metric::{Metric, Point, RESOLUTION, Source, Stats, floor};
+use crate::core::error::ApiError;
+use crate::core::page::{Order, Page};
+use crate::core::time::Timestamp;
+
+/// Data of one call, and values of one datum.
+const MOST: usize = 1_000;
+const VALUES: usize = 150;
+/// How old data may be, and how far ahead.
+const OLDEST: Duration = Duration::from_secs(14 * 24 * 3_600);
+const NEWEST: Duration = Duration::from_secs(2 * 3_600);
+/// 2³⁶⁰.
+const HIGHEST: f64 = 2.348_542_582_773_833_4e108;
+/// Those of Berth itself begin so.
+const OWN: [&str; 2] = ["AWS/", "ECS/"];
+
+/// Samples of a metric.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Datum {
+    /// The metric.
+    pub metric: Metric,
+    /// What its values are; `None` where nobody said.
+    pub unit: String,
+    /// The minute, and what is known of it.
+    pub point: Point,
+}
+
+/// Whether only Berth itself publishes to this namespace.
+pub fn is_built_in(namespace: &str) -> bool {
+    OWN.iter().any(|own| namespace.starts_with(own))
+}
+
+/// PutMetricData. One invalid item fails the whole call, unless the request has `keep_valid`: then the first error is
+/// returned beside the valid items.
+pub fn put(
+    request: &pb::PutMetricDataRequest,
+    now: Timestamp,
+) -> Result<(Vec<Datum>, Option<ApiError>), ApiError> {
+    let namespace = request.namespace();
+    if namespace.is_empty() {
+        return Err(missing("Namespace"));
+    }
+    if is_built_in(namespace) {
+        return Err(invalid(format!("The namespace {namespace} is not for metrics of one's own.")));
+    }
+    if !request.entity_metric_data.is_empty() {
+        return Err(invalid("EntityMetricData is not supported: send MetricData."));
+    }
+    if request.metric_data.is_empty() {
+        return Err(missing("MetricData"));
+    }
+    if request.metric_data.len() > MOST {
+        return Err(invalid(format!(
+            "MetricData has at most {MOST} elements, not {}.",
+            request.metric_data.len()
+        )));
+    }
+    let (mut valid, mut first_error) = (Vec::new(), None);
+    for datum in &request.metric_data {
+        match read(namespace, datum, now) {
+            Ok(datum) => valid.push(datum),
+            Err(error) if request.keep_valid() => first_error = first_error.or(Some(error)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((valid, first_error))
+}
+
+fn read(namespace: &str, datum: &pb::MetricDatum, now: Timestamp) -> Result<Datum, ApiError> {
+    check_names(namespace, datum.metric_name(), &datum.dimensions)?;
+    check_unit(datum.unit())?;
+    let at = datum.timestamp.as_ref().map_or(now, Timestamp::from_message);
+    if now.since(at) > OLDEST || at.since(now) > NEWEST {
+        return Err(invalid(format!(
+            "The Timestamp of {} is more than two weeks old, or more than two hours ahead.",
+            datum.metric_name()
+        )));
+    }
+    if datum.storage_resolution.is_some_and(|seconds| seconds != 1 && seconds != 60) {
+        return Err(invalid("StorageResolution is 1 or 60."));
+    }
+    let unit = if datum.unit().is_empty() { "None" } else { datum.unit() };
+    Ok(Datum {
+        metric: Metric::of(namespace, datum.metric_name(), &datum.dimensions),
+        unit: unit.to_owned(),
+        point: Point { at: floor(at, RESOLUTION, Timestamp::default()), stats: stats(datum)? },
+    })
+}
+
+fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
+    let name = datum.metric_name();
+    let stats = match (datum.value, &datum.statistic_values, datum.values.as_slice()) {
+        (Some(value), None, []) => Stats::of(value, 1.0),
+        (None, Some(set), []) => {
+            Stats { count: set.sample_count(), sum: set.sum(), min: set.minimum(), max: set.maximum() }
+        }
+        (None, None, values @ [_, ..]) => {
+            if values.len() > VALUES || (!datum.counts.is_empty() && datum.counts.len() != values.len()) {
+                return Err(invalid(format!(
+                    "{name} has at most {VALUES} Values, and as many Counts as Values, or none."
+                )));
+            }
+            let count = |at: usize| datum.counts.get(at).copied().unwrap_or(1.0);
+            let each = values.iter().enumerate().map(|(at, value)| Stats::of(*value, count(at)));
+            each.reduce(Stats::and).unwrap_or_default()
+        }
+        (None, None, []) => return Err(missing("Value, StatisticValues or Values")),
+        _ => return Err(combination(format!("{name} has either a Value, StatisticValues or Values."))),
+    };
+    let is_allowed = |value: f64| value.is_finite() && value.abs() <= HIGHEST;
+    if ![stats.count, stats.sum, stats.min, stats.max].into_iter().all(is_allowed) || stats.count <= 0.0 {
+        return Err(invalid(format!("A value of {name} is no number, too high, or stands for no sample.")));
+    }
+    Ok(stats)
+}
+
+/// ListMetrics.
+pub fn list(request: &pb::ListMetricsRequest, source: &dyn Source) -> Result<Page<pb::Metric>, ApiError> {
+    if request.recently_active.as_deref().is_some_and(|recently| recently != "PT3H") {
+        return Err(invalid("RecentlyActive is PT3H."));
+    }
+    let has_all = |metric: &Metric| {
+        request.dimensions.iter().all(|filter| {
+            let value = metric.dimensions.get(filter.name());
+            value.is_some_and(|value| filter.value.as_ref().is_none_or(|wanted| wanted == value))
+        })
+    };
+    let namespace = request.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let name = request.metric_name.as_deref().filter(|name| !name.is_empty());
+    let found = source.metrics(namespace).into_iter();
+    let found = found.filter(|metric| name.is_none_or(|name| name == metric.name) && has_all(metric));
+    let key = |metric: &Metric| {
+        let dimensions = metric.dimensions.iter().map(|(name, value)| format!("\u{1}{name}\u{1}{value}"));
+        format!("{}\u{1}{}{}", metric.namespace, metric.name, dimensions.collect::<String>())
+    };
+    let page = cut(found, (request.next_token.as_deref(), None), Order::Ascending, key)?;
+    let items = page.items.iter().map(Metric::to_message).collect();
+    Ok(Page { items, next_token: page.next_token })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_measured_is_told_once_and_in_one_way() {
+        let now = Timestamp::from_unix_ms(1_700_000_059_000);
+        let put = |datum: pb::MetricDatum| {
+            let datum = pb::MetricDatum { metric_name: Some("orders".into()), ..datum };
+            let namespace = Some("Shop".to_owned());
+            let request = pb::PutMetricDataRequest {
+                namespace,
+                metric_data: vec![datum],
+                ..pb::PutMetricDataRequest::default()
+            };
+            super::put(&request, now).map(|(valid, _)| valid[0].point.stats)
+        };
+        let empty = pb::MetricDatum::default;
+        assert_eq!(put(pb::MetricDatum { value: Some(3.0), ..empty() }), Ok(Stats::of(3.0, 1.0)));
+        let several = pb::MetricDatum { values: vec![1.0, 4.0], counts: vec![2.0, 1.0], ..empty() };
+        assert_eq!(put(several), Ok(Stats { count: 3.0, sum: 6.0, min: 1.0, max: 4.0 }));
+        let old = prost_types::Timestamp { seconds: 1_600_000_000, nanos: 0 };
+        for wrong in [
+            empty(),
+            pb::MetricDatum { value: Some(f64::NAN), ..empty() },
+            pb::MetricDatum { value: Some(1.0), values: vec![1.0], ..empty() },
+            pb::MetricDatum { values: vec![1.0], counts: vec![1.0, 2.0], ..empty() },
+            pb::MetricDatum { value: Some(1.0), unit: Some("Apples".into()), ..empty() },
+            pb::MetricDatum { value: Some(1.0), timestamp: Some(old), ..empty() },
+        ] {
+            assert!(put(wrong.clone()).is_err(), "{wrong:?}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Deployments as CodeDeploy has them.
+
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, gone};
+use crate::codedeploy::Command;
+use crate::codedeploy::limits::CODE_DEPLOYMENTS;
+use crate::command::{Rejection, Reply};
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    let tables = &mut context.state.codedeploy;
+    match command {
+        Command::PutApplication(application) => {
+            let current = tables.applications.get(&application.name).map_or(0, |known| known.generation);
+            if application.generation != current + 1 {
+                return Err(Rejection::Stale { seen: application.generation.saturating_sub(1), current });
+            }
+            tables.applications.insert(application.name.clone(), Arc::new((**application).clone()));
+        }
+        Command::DeleteApplication(name) => {
+            tables.applications.remove(name).ok_or_else(|| gone("application", name))?;
+        }
+        Command::Deploy(deployment) => {
+            tables.deployments.push_back(Arc::new((**deployment).clone()));
+            while tables.deployments.len() > CODE_DEPLOYMENTS {
+                tables.deployments.pop_front();
+            }
+        }
+    }
+    APPLIED
+}

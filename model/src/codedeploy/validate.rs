@@ -1,0 +1,287 @@
+//! Applications and deployment groups of CodeDeploy: what may be asked of them. Source of texts and limits: CodeDeploy API (2014-10-06).
+
+use std::collections::BTreeMap;
+
+use berth_proto::codedeploy::v1 as pb;
+
+use crate::codedeploy::limits::CODE_APPLICATIONS;
+use crate::codedeploy::{Application, Command as Change, Group};
+use crate::command::Command;
+use crate::core::arn::uuid;
+use crate::core::error::{ApiError, Exception};
+use crate::core::tag::of_pairs;
+use crate::core::wire::Wire;
+use crate::ecs::view::name;
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided, unsupported};
+
+mod appspec;
+pub mod deployment;
+
+use deployment::Strategy;
+
+/// The one platform that there is here.
+const PLATFORM: &str = "ECS";
+/// Source: CodeDeploy API, `ApplicationName`.
+const NAME_LENGTH: usize = 100;
+
+/// Whether a text is an AppSpec file. Asked by a target of `fuzz/`.
+pub fn is_app_spec(text: &str) -> bool {
+    appspec::parse(text).is_ok()
+}
+
+fn error(exception: Exception, text: impl Into<String>) -> ApiError {
+    ApiError::new(exception, text)
+}
+
+fn plain<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
+    if text.is_empty() || text.chars().count() > NAME_LENGTH || text.chars().any(char::is_control) {
+        return Err(ApiError::invalid(format!("{what} has 1 to {NAME_LENGTH} characters: {text:?}.")));
+    }
+    Ok(text)
+}
+
+fn put(application: Application) -> Command {
+    let next = Application { generation: application.generation + 1, ..application };
+    Command::CodeDeploy(Box::new(Change::PutApplication(Box::new(next))))
+}
+
+fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    of_pairs(given.iter().map(|tag| (tag.key(), tag.value())))
+}
+
+/// An application by its name.
+pub fn application<'a>(name: &str, view: &'a State) -> Result<&'a Application, ApiError> {
+    let found = view.codedeploy().application(name);
+    found.ok_or_else(|| {
+        error(Exception::ApplicationNotFound, format!("No application found for name: {name}"))
+    })
+}
+
+/// A deployment group by its names.
+pub fn group<'a>(of: &str, name: &str, view: &'a State) -> Result<&'a Group, ApiError> {
+    let found = application(of, view)?.groups.get(name);
+    found.ok_or_else(|| {
+        error(Exception::DeploymentGroupNotFound, format!("No Deployment Group found for name: {name}"))
+    })
+}
+
+/// CreateApplication: its id.
+pub fn create(
+    request: &pb::CreateApplicationRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let name = plain("applicationName", request.application_name())?;
+    if request.compute_platform() != PLATFORM {
+        return Err(unsupported(&format!(
+            "The computePlatform {:?}, where ECS is,",
+            request.compute_platform()
+        )));
+    }
+    if view.codedeploy().application(name).is_some() {
+        return Err(error(Exception::ApplicationExists, format!("Application already exists: {name}")));
+    }
+    if view.codedeploy().applications().count() >= CODE_APPLICATIONS {
+        return Err(ApiError::invalid(format!(
+            "There are {CODE_APPLICATIONS} applications, which is the limit."
+        )));
+    }
+    let application = Application {
+        name: name.to_owned(),
+        id: uuid(admission.ids.number()),
+        created_at: admission.now,
+        tags: tags(&request.tags)?,
+        groups: BTreeMap::new(),
+        generation: 0,
+    };
+    Ok((application.id.clone(), put(application)))
+}
+
+/// GetApplication.
+pub fn shown(application: &Application) -> pb::ApplicationInfo {
+    pb::ApplicationInfo {
+        application_id: Some(application.id.clone()),
+        application_name: Some(application.name.clone()),
+        create_time: Some(application.created_at.to_message()),
+        linked_to_git_hub: Some(false),
+        compute_platform: Some(PLATFORM.to_owned()),
+    }
+}
+
+/// DeleteApplication, with its groups. One that is not there is passed over.
+pub fn delete(request: &pb::DeleteApplicationRequest, view: &State) -> Decided<()> {
+    let name = plain("applicationName", request.application_name())?.to_owned();
+    let known = view.codedeploy().application(&name);
+    Ok(((), known.map(|_| Command::CodeDeploy(Box::new(Change::DeleteApplication(name))))))
+}
+
+/// CreateDeploymentGroup: its id.
+pub fn create_group(
+    request: &pb::CreateDeploymentGroupRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let application = application(request.application_name(), view)?;
+    let name = plain("deploymentGroupName", request.deployment_group_name())?;
+    if application.groups.contains_key(name) {
+        let text = format!("Deployment group name already exists for application: {name}");
+        return Err(error(Exception::DeploymentGroupExists, text));
+    }
+    let of_instances = [
+        (&request.ec2_tag_filters, "ec2TagFilters"),
+        (&request.auto_scaling_groups, "autoScalingGroups"),
+        (&request.trigger_configurations, "triggerConfigurations"),
+    ];
+    if let Some((_, what)) = of_instances.into_iter().find(|(given, _)| !is_nothing(given.as_ref())) {
+        return Err(unsupported(&format!("{what} of a deployment group")));
+    }
+    let id = uuid(admission.ids.number());
+    let spec = pb::DeploymentGroupInfo {
+        application_name: Some(application.name.clone()),
+        deployment_group_id: Some(id.clone()),
+        deployment_group_name: Some(name.to_owned()),
+        deployment_config_name: request.deployment_config_name.clone(),
+        service_role_arn: request.service_role_arn.clone(),
+        alarm_configuration: request.alarm_configuration.clone(),
+        auto_rollback_configuration: request.auto_rollback_configuration.clone(),
+        deployment_style: request.deployment_style.clone(),
+        blue_green_deployment_configuration: request.blue_green_deployment_configuration.clone(),
+        load_balancer_info: request.load_balancer_info.clone(),
+        compute_platform: Some(PLATFORM.to_owned()),
+        ecs_services: request.ecs_services.clone(),
+        outdated_instances_strategy: request.outdated_instances_strategy.clone(),
+    };
+    let group = Group { spec: Wire::new(checked(spec, view)?), tags: tags(&request.tags)? };
+    let mut next = application.clone();
+    next.groups.insert(name.to_owned(), group);
+    Ok((id, put(next)))
+}
+
+fn is_nothing(value: Option<&prost_types::Value>) -> bool {
+    use prost_types::value::Kind;
+    match value.and_then(|value| value.kind.as_ref()) {
+        None | Some(Kind::NullValue(_)) => true,
+        Some(Kind::ListValue(list)) => list.values.is_empty(),
+        Some(_) => false,
+    }
+}
+
+/// What a group comes to, with what it is where nothing was said. Clients read both waiting times, also where there are none.
+fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::DeploymentGroupInfo, ApiError> {
+    spec.deployment_config_name.get_or_insert_with(|| deployment::AT_ONCE.to_owned());
+    Strategy::of(spec.deployment_config_name())?;
+    let style = spec.deployment_style.get_or_insert_with(|| pb::DeploymentStyle {
+        deployment_type: Some("BLUE_GREEN".to_owned()),
+        deployment_option: Some("WITH_TRAFFIC_CONTROL".to_owned()),
+    });
+    if (style.deployment_type(), style.deployment_option()) != ("BLUE_GREEN", "WITH_TRAFFIC_CONTROL") {
+        return Err(ApiError::invalid(
+            "For ECS deployment group, deploymentType is BLUE_GREEN and deploymentOption WITH_TRAFFIC_CONTROL.",
+        ));
+    }
+    let times = spec.blue_green_deployment_configuration.get_or_insert_default();
+    let end = times.terminate_blue_instances_on_deployment_success.get_or_insert_default();
+    end.termination_wait_time_in_minutes.get_or_insert(0);
+    if end.action.get_or_insert_with(|| "TERMINATE".to_owned()) != "TERMINATE" {
+        return Err(unsupported("KEEP_ALIVE for the tasks that are replaced"));
+    }
+    let ready = times.deployment_ready_option.get_or_insert_default();
+    ready.wait_time_in_minutes.get_or_insert(0);
+    ready.action_on_timeout.get_or_insert_with(|| "CONTINUE_DEPLOYMENT".to_owned());
+    let [service] = spec.ecs_services.as_slice() else {
+        return Err(ApiError::invalid("For ECS deployment group, ecsServices has exactly one service."));
+    };
+    crate::ecs::validate::service::find(Some(service.cluster_name()), Some(service.service_name()), view)?;
+    deployment::pair(&spec, view)?;
+    Ok(spec)
+}
+
+/// UpdateDeploymentGroup. What is absent stays.
+pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) -> Accepted<()> {
+    let known = application(request.application_name(), view)?;
+    let name = request.current_deployment_group_name();
+    let group = group(request.application_name(), name, view)?;
+    let before = group.spec.to_owned_message();
+    let to = request.new_deployment_group_name.clone().unwrap_or_else(|| name.to_owned());
+    if to != name && known.groups.contains_key(&to) {
+        let text = format!("Deployment group name already exists for application: {to}");
+        return Err(error(Exception::DeploymentGroupExists, text));
+    }
+    let services =
+        if request.ecs_services.is_empty() { before.ecs_services } else { request.ecs_services.clone() };
+    let times =
+        request.blue_green_deployment_configuration.clone().or(before.blue_green_deployment_configuration);
+    let spec = pb::DeploymentGroupInfo {
+        deployment_group_name: Some(plain("newDeploymentGroupName", &to)?.to_owned()),
+        deployment_config_name: request.deployment_config_name.clone().or(before.deployment_config_name),
+        service_role_arn: request.service_role_arn.clone().or(before.service_role_arn),
+        alarm_configuration: request.alarm_configuration.clone().or(before.alarm_configuration),
+        auto_rollback_configuration: request
+            .auto_rollback_configuration
+            .clone()
+            .or(before.auto_rollback_configuration),
+        deployment_style: request.deployment_style.clone().or(before.deployment_style),
+        blue_green_deployment_configuration: times,
+        load_balancer_info: request.load_balancer_info.clone().or(before.load_balancer_info),
+        ecs_services: services,
+        outdated_instances_strategy: request
+            .outdated_instances_strategy
+            .clone()
+            .or(before.outdated_instances_strategy),
+        application_name: before.application_name,
+        deployment_group_id: before.deployment_group_id,
+        compute_platform: before.compute_platform,
+    };
+    let (mut next, tags) = (known.clone(), group.tags.clone());
+    next.groups.remove(name);
+    next.groups.insert(to, Group { spec: Wire::new(checked(spec, view)?), tags });
+    Ok(((), put(next)))
+}
+
+/// DeleteDeploymentGroup. One that is not there is passed over.
+pub fn delete_group(request: &pb::DeleteDeploymentGroupRequest, view: &State) -> Decided<()> {
+    let mut next = application(request.application_name(), view)?.clone();
+    let removed = next.groups.remove(request.deployment_group_name());
+    Ok(((), removed.map(|_| put(next))))
+}
+
+/// The application of an ARN, and the name of its group if it is that of one.
+fn tagged<'a>(arn: &str, view: &'a State) -> Result<(&'a Application, Option<String>), ApiError> {
+    let lost = || error(Exception::InvalidArn, format!("The specified ARN is not in a valid format: {arn}"));
+    let scope = view.scope();
+    let of_group = arn.strip_prefix(scope.codedeploy("deploymentgroup:").as_str());
+    if let Some((of, name)) = of_group.and_then(|rest| rest.split_once('/')) {
+        group(of, name, view)?;
+        return Ok((application(of, view)?, Some(name.to_owned())));
+    }
+    let name = arn.strip_prefix(scope.codedeploy("application:").as_str()).ok_or_else(lost)?;
+    Ok((application(name, view)?, None))
+}
+
+/// TagResource and UntagResource.
+pub fn change_tags(arn: &str, given: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let (known, group) = tagged(arn, view)?;
+    let mut next = known.clone();
+    let tags = match group.and_then(|name| next.groups.get_mut(&name)) {
+        Some(group) => &mut group.tags,
+        None => &mut next.tags,
+    };
+    tags.retain(|key, _| !remove.contains(key));
+    tags.extend(self::tags(given)?);
+    Ok(((), put(next)))
+}
+
+/// ListTagsForResource.
+pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let (known, group) = tagged(arn, view)?;
+    let tags = group.and_then(|name| known.groups.get(&name)).map_or(&known.tags, |group| &group.tags);
+    let tag =
+        |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+    Ok(tags.iter().map(tag).collect())
+}
+
+/// So that a name means the same here as for ECS.
+fn cluster(text: &str, view: &State) -> Result<String, ApiError> {
+    Ok(name::active_cluster(Some(text).filter(|text| !text.is_empty()), view)?.name.to_string())
+}

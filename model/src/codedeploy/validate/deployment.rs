@@ -1,0 +1,325 @@
+//! Deployments of CodeDeploy: each becomes a deployment of its service that moves traffic.
+
+use berth_proto::codedeploy::v1 as pb;
+use berth_proto::ecs::v1 as ecs;
+
+use super::{appspec, cluster, error, group};
+use crate::codedeploy::{Command as Change, Deployment};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::ServiceDeploymentId;
+use crate::core::wire::Wire;
+use crate::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
+use crate::ecs::service::rollout::{HookStatus, ServiceDeployment, ServiceDeploymentStatus, StopKind};
+use crate::ecs::service::settings::HookAction;
+use crate::ecs::validate::service;
+use crate::elbv2::view::weight;
+use crate::state::State;
+use crate::validate::{Accepted, Admission, unsupported};
+
+/// What is done where nothing is said.
+pub(super) const AT_ONCE: &str = "CodeDeployDefault.ECSAllAtOnce";
+/// Letters of the id of a deployment.
+const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
+
+/// A named configuration as ECS says the same.
+pub(super) struct Strategy(ecs::DeploymentConfiguration);
+
+impl Strategy {
+    /// `CodeDeployDefault.ECSCanary10Percent5Minutes` and the like.
+    pub(super) fn of(name: &str) -> Result<Self, ApiError> {
+        let mut configuration = ecs::DeploymentConfiguration::default();
+        let lost = || {
+            let text = format!(
+                "No Deployment Configuration found for name: {name}. There are {AT_ONCE}, CodeDeployDefault.ECSLinear10PercentEvery1Minutes \
+                 and 3Minutes, CodeDeployDefault.ECSCanary10Percent5Minutes and 15Minutes."
+            );
+            error(Exception::DeploymentConfigNotFound, text)
+        };
+        let (strategy, minutes) = match name.strip_prefix("CodeDeployDefault.ECS").ok_or_else(lost)? {
+            "AllAtOnce" => (ecs::DeploymentStrategy::BlueGreen, 0),
+            "Linear10PercentEvery1Minutes" => (ecs::DeploymentStrategy::Linear, 1),
+            "Linear10PercentEvery3Minutes" => (ecs::DeploymentStrategy::Linear, 3),
+            "Canary10Percent5Minutes" => (ecs::DeploymentStrategy::Canary, 5),
+            "Canary10Percent15Minutes" => (ecs::DeploymentStrategy::Canary, 15),
+            _ => return Err(lost()),
+        };
+        configuration.strategy = Some(strategy.into());
+        if strategy == ecs::DeploymentStrategy::Linear {
+            configuration.linear_configuration = Some(ecs::LinearConfiguration {
+                step_percent: Some(10.0),
+                step_bake_time_in_minutes: Some(minutes),
+            });
+        } else if strategy == ecs::DeploymentStrategy::Canary {
+            configuration.canary_configuration = Some(ecs::CanaryConfiguration {
+                canary_percent: Some(10.0),
+                canary_bake_time_in_minutes: Some(minutes),
+            });
+        }
+        Ok(Self(configuration))
+    }
+}
+
+/// The two target groups of a deployment group, and the rules between them.
+pub(super) fn pair(
+    spec: &pb::DeploymentGroupInfo,
+    view: &State,
+) -> Result<(String, ecs::AdvancedConfiguration), ApiError> {
+    let pairs = spec.load_balancer_info.as_ref().map(|given| given.target_group_pair_info_list.as_slice());
+    let Some([pair]) = pairs else {
+        return Err(ApiError::invalid("loadBalancerInfo has one element in targetGroupPairInfoList."));
+    };
+    let arn = |given: &pb::TargetGroupInfo| {
+        let found = view.elb().groups().find(|group| group.name == given.name());
+        let found = found.map(|group| group.arn(view.scope()));
+        found.ok_or_else(|| ApiError::invalid(format!("There is no target group {}.", given.name())))
+    };
+    let [one, other] = pair.target_groups.as_slice() else {
+        return Err(ApiError::invalid("targetGroups of targetGroupPairInfoList has two target groups."));
+    };
+    let (one, other) = (arn(one)?, arn(other)?);
+    let rule = |route: Option<&pb::TrafficRoute>, what: &str| {
+        let listener = route.and_then(|route| route.listener_arns.first());
+        let Some(listener) = listener else { return Ok(None) };
+        weight::rule_between(view, listener, [&one, &other]).map(Some).ok_or_else(|| {
+            ApiError::invalid(format!(
+                "No rule of the listener {listener}, which {what} names, forwards to one of the two target groups alone."
+            ))
+        })
+    };
+    let production = rule(pair.prod_traffic_route.as_ref(), "prodTrafficRoute")?;
+    let advanced = ecs::AdvancedConfiguration {
+        alternate_target_group_arn: Some(other.clone()),
+        production_listener_rule: Some(
+            production.ok_or_else(|| ApiError::invalid("prodTrafficRoute names one listener."))?,
+        ),
+        test_listener_rule: rule(pair.test_traffic_route.as_ref(), "testTrafficRoute")?,
+        role_arn: spec.service_role_arn.clone(),
+    };
+    Ok((one, advanced))
+}
+
+/// CreateDeployment: its id. The content of the revision is JSON.
+pub fn create(
+    request: &pb::CreateDeploymentRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let group = group(request.application_name(), request.deployment_group_name(), view)?;
+    let spec = &group.spec;
+    let revision = request.revision.as_ref();
+    let content =
+        revision.and_then(|revision| revision.app_spec_content.as_ref().or(revision.string.as_ref()));
+    let content = content.and_then(|content| content.content.as_deref());
+    let content = content.ok_or_else(|| unsupported("A revision that is no AppSpecContent"))?;
+    let file = appspec::parse(content)?;
+    let (target_group_arn, advanced) = pair(spec, view)?;
+    let name = request.deployment_config_name.as_deref().unwrap_or_else(|| spec.deployment_config_name());
+    let Strategy(mut configuration) = Strategy::of(name)?;
+    let (bake, patience) = times(spec.blue_green_deployment_configuration.clone().unwrap_or_default());
+    configuration.bake_time_in_minutes = Some(bake);
+    configuration.lifecycle_hooks = file.hooks.iter().map(hook).collect();
+    if let Some(minutes) = patience {
+        // Somebody has to say that it may go on.
+        configuration.lifecycle_hooks.push(pause(minutes));
+    }
+    let alarms = request.override_alarm_configuration.as_ref().or(spec.alarm_configuration.as_ref());
+    let back = request.auto_rollback_configuration.as_ref().or(spec.auto_rollback_configuration.as_ref());
+    let goes_back = back.is_some_and(|back| {
+        back.enabled() && back.events.iter().any(|event| event == "DEPLOYMENT_STOP_ON_ALARM")
+    });
+    configuration.alarms = Some(ecs::DeploymentAlarms {
+        alarm_names: alarms
+            .iter()
+            .flat_map(|given| &given.alarms)
+            .map(|alarm| alarm.name().to_owned())
+            .collect(),
+        enable: Some(alarms.is_some_and(|given| given.enabled() && !given.alarms.is_empty())),
+        rollback: Some(goes_back),
+    });
+    let target = spec.ecs_services.first().cloned().unwrap_or_default();
+    let update = ecs::UpdateServiceRequest {
+        cluster: Some(cluster(target.cluster_name(), view)?),
+        service: target.service_name.clone(),
+        task_definition: Some(file.task_definition),
+        platform_version: file.platform_version,
+        force_new_deployment: Some(true),
+        deployment_configuration: Some(configuration),
+        load_balancers: Some(ecs::LoadBalancerList {
+            items: vec![ecs::LoadBalancer {
+                target_group_arn: Some(target_group_arn),
+                container_name: Some(file.container),
+                container_port: Some(file.port),
+                advanced_configuration: Some(advanced),
+                ..Default::default()
+            }],
+        }),
+        ..Default::default()
+    };
+    let (key, command) = service::deploy(&update, view, admission)?;
+    let record = begun(&command).ok_or_else(|| ApiError::client("The service was not deployed."))?;
+    let mut number = admission.ids.number();
+    let mut id = "d-".to_owned();
+    for _ in 0..9 {
+        let letter = usize::try_from(number % 32).unwrap_or(0);
+        id.push(char::from(LETTERS[letter]));
+        number /= 32;
+    }
+    let deployment = Deployment {
+        id: id.clone(),
+        spec: Wire::new(pb::CreateDeploymentRequest {
+            deployment_config_name: Some(name.to_owned()),
+            ..request.clone()
+        }),
+        service: key,
+        record,
+        created_at: admission.now,
+    };
+    let noted = Command::CodeDeploy(Box::new(Change::Deploy(Box::new(deployment))));
+    Ok((id, Command::Together(vec![command, noted])))
+}
+
+/// The service deployment that a command begins.
+fn begun(command: &Command) -> Option<ServiceDeploymentId> {
+    if let Command::Together(commands) = command {
+        return commands.iter().find_map(begun);
+    }
+    let Command::UpdateService(update) = command else { return None };
+    update.deployment.as_ref()?.record.as_ref().map(|record| record.id)
+}
+
+fn hook((stage, who): &(ecs::DeploymentLifecycleHookStage, String)) -> ecs::DeploymentLifecycleHook {
+    ecs::DeploymentLifecycleHook {
+        hook_target_arn: Some(who.clone()),
+        lifecycle_stages: vec![(*stage).into()],
+        ..Default::default()
+    }
+}
+
+fn pause(minutes: i32) -> ecs::DeploymentLifecycleHook {
+    ecs::DeploymentLifecycleHook {
+        target_type: Some(ecs::DeploymentLifecycleHookTargetType::Pause.into()),
+        lifecycle_stages: vec![ecs::DeploymentLifecycleHookStage::PostTestTrafficShift.into()],
+        timeout_configuration: Some(ecs::DeploymentLifecycleHookTimeoutConfiguration {
+            timeout_in_minutes: Some(minutes),
+            action: Some(ecs::DeploymentLifecycleHookAction::Rollback.into()),
+        }),
+        ..Default::default()
+    }
+}
+
+/// For how many minutes both versions run, and for how many somebody may say that traffic moves.
+fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
+    let end = given.terminate_blue_instances_on_deployment_success.unwrap_or_default();
+    let ready = given.deployment_ready_option.unwrap_or_default();
+    let waits = ready.action_on_timeout() == "STOP_DEPLOYMENT";
+    (end.termination_wait_time_in_minutes(), waits.then(|| ready.wait_time_in_minutes().max(1)))
+}
+
+fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
+    let found = view.codedeploy().deployments().find(|deployment| deployment.id == id);
+    found.ok_or_else(|| {
+        error(Exception::DeploymentNotFound, format!("The deployment {id} could not be found"))
+    })
+}
+
+fn record<'a>(deployment: &Deployment, view: &'a State) -> Option<&'a ServiceDeployment> {
+    view.service(&deployment.service)?.records.get(deployment.record)
+}
+
+/// In the words of CodeDeploy. One that nobody remembers the end of has had one.
+fn status(record: Option<&ServiceDeployment>) -> &'static str {
+    let Some(record) = record else { return "Stopped" };
+    let waits = || record.hooks.iter().any(|run| run.status == HookStatus::AwaitingAction);
+    match record.status {
+        ServiceDeploymentStatus::Pending => "Created",
+        ServiceDeploymentStatus::InProgress if waits() => "Ready",
+        ServiceDeploymentStatus::InProgress
+        | ServiceDeploymentStatus::StopRequested
+        | ServiceDeploymentStatus::RollbackRequested
+        | ServiceDeploymentStatus::RollbackInProgress => "InProgress",
+        ServiceDeploymentStatus::Successful => "Succeeded",
+        _ if record.stop_requested.is_some() => "Stopped",
+        ServiceDeploymentStatus::Stopped
+        | ServiceDeploymentStatus::RollbackSuccessful
+        | ServiceDeploymentStatus::RollbackFailed => "Failed",
+    }
+}
+
+/// GetDeployment.
+pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
+    let deployment = find(id, view)?;
+    let record = record(deployment, view);
+    let status = status(record);
+    let reason = record.map(|record| record.status_reason.clone()).filter(|reason| !reason.is_empty());
+    let failed = matches!(status, "Failed" | "Stopped").then(|| pb::ErrorInformation {
+        code: Some(if status == "Stopped" { "MANUAL_STOP" } else { "ECS_UPDATE_ERROR" }.to_owned()),
+        message: reason,
+    });
+    let spec = deployment.spec.to_owned_message();
+    Ok(pb::DeploymentInfo {
+        application_name: spec.application_name,
+        deployment_group_name: spec.deployment_group_name,
+        deployment_config_name: spec.deployment_config_name,
+        deployment_id: Some(deployment.id.clone()),
+        revision: spec.revision,
+        status: Some(status.to_owned()),
+        error_information: failed,
+        create_time: Some(deployment.created_at.to_message()),
+        start_time: Some(deployment.created_at.to_message()),
+        complete_time: record.and_then(|record| record.finished_at).map(|at| at.to_message()),
+        description: spec.description,
+        creator: Some("user".to_owned()),
+        compute_platform: Some(super::PLATFORM.to_owned()),
+        external_id: Some(view.scope().service_deployment(&deployment.service, deployment.record)),
+    })
+}
+
+/// ListDeployments, the newest first.
+pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
+    let is_asked = |deployment: &&Deployment| {
+        let fits = |asked: &Option<String>, own: &str| asked.as_deref().is_none_or(|asked| asked == own);
+        let status = status(record(deployment, view));
+        fits(&request.application_name, deployment.spec.application_name())
+            && fits(&request.deployment_group_name, deployment.spec.deployment_group_name())
+            && (request.include_only_statuses.is_empty()
+                || request.include_only_statuses.iter().any(|asked| asked == status))
+    };
+    view.codedeploy().deployments().filter(is_asked).map(|deployment| deployment.id.clone()).collect()
+}
+
+/// StopDeployment: traffic goes back if that is asked for.
+pub fn stop(request: &pb::StopDeploymentRequest, view: &State) -> Accepted<()> {
+    let deployment = find(request.deployment_id(), view)?;
+    if record(deployment, view).is_none_or(|record| !record.is_forward()) {
+        let text = format!("The deployment {} has already completed", deployment.id);
+        return Err(error(Exception::DeploymentCompleted, text));
+    }
+    let kind =
+        if request.auto_rollback_enabled.unwrap_or(true) { StopKind::RollBack } else { StopKind::Abort };
+    let (key, id) = (deployment.service.clone(), deployment.record);
+    Ok(((), Command::StopServiceDeployment(StopServiceDeployment { key, id, kind })))
+}
+
+/// ContinueDeployment: who waits to be told may move its traffic.
+pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<()> {
+    let deployment = find(request.deployment_id(), view)?;
+    if request.deployment_wait_type() == "TERMINATION_WAIT" {
+        return Err(unsupported("Ending the wait before the tasks stop that were replaced"));
+    }
+    let waits = record(deployment, view)
+        .and_then(|record| record.hooks.iter().find(|run| run.status == HookStatus::AwaitingAction));
+    let hook = waits.ok_or_else(|| {
+        error(
+            Exception::DeploymentNotReady,
+            format!("The deployment {} is not in the Ready state", deployment.id),
+        )
+    })?;
+    let go_on = ContinueServiceDeployment {
+        key: deployment.service.clone(),
+        id: deployment.record,
+        hook: hook.id,
+        action: HookAction::Continue,
+    };
+    Ok(((), Command::ContinueServiceDeployment(go_on)))
+}

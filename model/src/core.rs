@@ -1,0 +1,15 @@
+//! Types and functions that all services share. Nothing here imports a service or the state.
+
+pub mod arn;
+pub mod enums;
+pub mod error;
+pub mod id;
+pub mod limits;
+pub mod messagepack;
+pub mod page;
+pub mod pattern;
+pub mod port_range;
+pub mod schedule;
+pub mod tag;
+pub mod time;
+pub mod wire;

@@ -1,0 +1,21 @@
+//! Validates the enum fields of requests.
+
+use berth_proto::AwsName;
+
+use crate::core::error::ApiError;
+
+/// Members of an enum list such as `include`; a number that the schema does not know is refused.
+pub fn members<E: TryFrom<i32> + AwsName>(member: &str, numbers: &[i32]) -> Result<Vec<E>, ApiError> {
+    let read = |number: &i32| {
+        E::try_from(*number).ok().filter(|value| !value.aws_name().is_empty()).ok_or_else(|| {
+            let known: Vec<&str> = E::ALL.iter().map(|value| value.aws_name()).collect();
+            ApiError::invalid(format!("{member} takes {}.", known.join(", ")))
+        })
+    };
+    numbers.iter().map(read).collect()
+}
+
+/// A member of an enum that may be absent; a number that the schema does not know is refused.
+pub fn member<E: TryFrom<i32> + AwsName>(member: &str, number: Option<i32>) -> Result<Option<E>, ApiError> {
+    Ok(members(member, number.as_slice())?.pop())
+}

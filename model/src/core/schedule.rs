@@ -1,0 +1,261 @@
+//! Times that come again: `cron(0 6 * * ? *)`, `rate(5 minutes)` and `at(2027-01-05T08:00:00)`, as AWS writes them.
+//!
+//! A time that a clock skips comes at the first moment after the gap, one that it repeats comes once. Numbers of weekdays begin with 1 for Sunday.
+
+use std::time::Duration;
+
+use chrono::{DateTime, NaiveDateTime, TimeZone as _, Utc};
+use chrono_tz::Tz;
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+
+use crate::core::time::Timestamp;
+
+mod dialect;
+
+/// When something happens.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    times: Times,
+    zone: Tz,
+}
+
+#[derive(Clone, Debug)]
+enum Times {
+    Cron(Box<Cron>),
+    Rate(Duration),
+    At(NaiveDateTime),
+}
+
+/// Why a text is no schedule.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Mistake {
+    /// It is none of the three kinds.
+    #[error(
+        "{0:?} is no schedule: write cron(minutes hours day-of-month month day-of-week year), rate(number unit) or at(yyyy-mm-ddThh:mm:ss)"
+    )]
+    Kind(String),
+    /// The fields of a cron expression.
+    #[error(
+        "{text:?} is no cron expression with the fields minutes, hours, day of month, month, day of week and year: {cause}"
+    )]
+    Cron {
+        /// What was given.
+        text: String,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// The fields of a cron expression of a rule that mutes.
+    #[error(
+        "{text:?} is no cron expression with the fields minutes, hours, day of month, month and day of week: {cause}"
+    )]
+    Crontab {
+        /// What was given.
+        text: String,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// It is neither of the two kinds that mute.
+    #[error(
+        "{0:?} is no schedule: write cron(minutes hours day-of-month month day-of-week) or at(yyyy-mm-ddThh:mm)"
+    )]
+    Mute(String),
+    /// The number and the unit of a rate.
+    #[error(
+        "{0:?} is no rate: write a number and minute, minutes, hour, hours, day or days, such as rate(5 minutes)"
+    )]
+    Rate(String),
+    /// The time of an `at`.
+    #[error("{0:?} is no time: write yyyy-mm-ddThh:mm:ss")]
+    At(String),
+    /// The name of a time zone.
+    #[error("{0:?} is no time zone: write a name such as Europe/Berlin")]
+    Zone(String),
+}
+
+// === impl Schedule ===
+
+impl Schedule {
+    /// Reads a schedule; an empty zone is UTC.
+    pub fn parse(text: &str, zone: &str) -> Result<Self, Mistake> {
+        let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
+        let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
+        let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
+        let times = if let Some(fields) = inside("cron") {
+            cron(fields)?
+        } else if let Some(rate) = inside("rate") {
+            Times::Rate(period(rate).ok_or_else(|| Mistake::Rate(rate.to_owned()))?)
+        } else if let Some(time) = inside("at") {
+            let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M:%S");
+            Times::At(parsed.map_err(|_| Mistake::At(time.to_owned()))?)
+        } else {
+            return Err(Mistake::Kind(text.to_owned()));
+        };
+        Ok(Self { times, zone })
+    }
+
+    /// The same of a rule that mutes alarms: `cron(...)` has five fields, as `crontab` has them, and `at(...)` no seconds.
+    pub fn parse_mute(text: &str, zone: &str) -> Result<Self, Mistake> {
+        let known = if zone.is_empty() { Ok(Tz::UTC) } else { zone.parse() };
+        let zone = known.map_err(|_| Mistake::Zone(zone.to_owned()))?;
+        let inside = |kind: &str| text.trim().strip_prefix(kind)?.strip_prefix('(')?.strip_suffix(')');
+        let times = if let Some(fields) = inside("cron") {
+            let wrong = |cause: String| Mistake::Crontab { text: fields.to_owned(), cause };
+            let parser = CronParser::builder()
+                .seconds(Seconds::Disallowed)
+                .year(Year::Disallowed)
+                .fixed_time_rule(FixedTimeRule::NoWildcard)
+                .build();
+            Times::Cron(Box::new(dialect::parse(&parser, fields).map_err(wrong)?))
+        } else if let Some(time) = inside("at") {
+            let parsed = NaiveDateTime::parse_from_str(time, "%Y-%m-%dT%H:%M");
+            Times::At(parsed.map_err(|_| Mistake::At(time.to_owned()))?)
+        } else {
+            return Err(Mistake::Mute(text.to_owned()));
+        };
+        Ok(Self { times, zone })
+    }
+
+    /// The next time after this one; a rate counts from `origin`. None when there is none any more.
+    pub fn next(&self, after: Timestamp, origin: Timestamp) -> Option<Timestamp> {
+        match &self.times {
+            Times::Cron(cron) => {
+                let after =
+                    DateTime::<Utc>::from_timestamp_millis(after.unix_ms())?.with_timezone(&self.zone);
+                let next = cron.find_next_occurrence(&after, false).ok()?;
+                Some(Timestamp::from_unix_ms(next.timestamp_millis()))
+            }
+            Times::Rate(period) => {
+                let passed = after.since(origin).as_millis() / period.as_millis().max(1);
+                let periods = u32::try_from(passed).ok()?.checked_add(1)?;
+                Some(origin.plus(period.checked_mul(periods)?))
+            }
+            Times::At(time) => {
+                // What a clock skips is an hour later, which is where it goes on.
+                let local = self.zone.from_local_datetime(time).earliest();
+                let local = local.or_else(|| {
+                    self.zone
+                        .from_local_datetime(&time.checked_add_signed(chrono::TimeDelta::hours(1))?)
+                        .earliest()
+                })?;
+                Some(Timestamp::from_unix_ms(local.timestamp_millis())).filter(|at| *at > after)
+            }
+        }
+    }
+}
+
+/// Six fields, or seven that begin with seconds.
+fn cron(fields: &str) -> Result<Times, Mistake> {
+    let wrong = |cause: String| Mistake::Cron { text: fields.to_owned(), cause };
+    let text = match fields.split_whitespace().count() {
+        6 => format!("0 {fields}"),
+        7 => fields.to_owned(),
+        count => return Err(wrong(format!("it has {count}"))),
+    };
+    let parser = CronParser::builder()
+        .seconds(Seconds::Required)
+        .year(Year::Required)
+        .alternative_weekdays(true)
+        .sloppy_ranges(true)
+        .fixed_time_rule(FixedTimeRule::NoWildcard)
+        .build();
+    dialect::parse(&parser, &text).map(|cron| Times::Cron(Box::new(cron))).map_err(wrong)
+}
+
+/// `5 minutes`. One is a minute, more are minutes.
+fn period(text: &str) -> Option<Duration> {
+    let (number, unit) = text.trim().split_once(' ')?;
+    let number = number.parse::<u32>().ok().filter(|number| *number > 0)?;
+    let seconds = match (unit.trim(), number) {
+        ("minute", 1) | ("minutes", 2..) => 60,
+        ("hour", 1) | ("hours", 2..) => 3_600,
+        ("day", 1) | ("days", 2..) => 86_400,
+        _ => return None,
+    };
+    Some(Duration::from_secs(u64::from(number) * seconds))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn time(text: &str) -> Timestamp {
+        let parsed = DateTime::parse_from_rfc3339(text).unwrap();
+        Timestamp::from_unix_ms(parsed.timestamp_millis())
+    }
+
+    #[test]
+    fn times_come_as_the_clocks_of_their_zone_say() {
+        // schedule, zone, after, next
+        let rows = [
+            ("cron(0 6 * * ? *)", "Europe/Berlin", "2027-01-05T00:00:00Z", "2027-01-05T05:00:00Z"),
+            ("cron(0 6 * * ? *)", "Europe/Berlin", "2027-07-05T00:00:00Z", "2027-07-05T04:00:00Z"),
+            // The clock goes from 02:00 to 03:00.
+            ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-28T01:00:00Z"),
+            // The hour comes twice.
+            ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-10-30T12:00:00Z", "2027-10-31T00:30:00Z"),
+            ("cron(30 2 * * ? *)", "Europe/Berlin", "2027-10-31T00:30:00Z", "2027-11-01T01:30:00Z"),
+            ("at(2027-01-05T08:00:00)", "Asia/Tokyo", "2027-01-01T00:00:00Z", "2027-01-04T23:00:00Z"),
+            ("cron(0/15 * * * ? *)", "", "2027-01-05T00:16:00Z", "2027-01-05T00:30:00Z"),
+            // Monday, 4 January.
+            ("cron(0 9 ? * 2 *)", "", "2027-01-01T00:00:00Z", "2027-01-04T09:00:00Z"),
+            ("cron(0 9 ? * MON-FRI *)", "", "2027-01-01T10:00:00Z", "2027-01-04T09:00:00Z"),
+            ("cron(0 9 L * ? *)", "", "2027-02-01T00:00:00Z", "2027-02-28T09:00:00Z"),
+            ("cron(0/30 22-3 ? * MON-FRI *)", "", "2027-01-04T23:30:00Z", "2027-01-05T00:00:00Z"),
+            ("cron(0/30 22-3 ? * MON-FRI *)", "", "2027-01-05T03:30:00Z", "2027-01-05T22:00:00Z"),
+            ("cron(0 21-4/2 * * ? *)", "", "2027-01-04T23:00:00Z", "2027-01-05T01:00:00Z"),
+            ("cron(30,58-1 9 * * ? *)", "", "2027-01-04T09:01:00Z", "2027-01-04T09:30:00Z"),
+            ("cron(0 0 30-2 * ? *)", "", "2027-02-02T00:00:00Z", "2027-03-01T00:00:00Z"),
+            ("cron(0 0 1 NOV-FEB ? *)", "", "2027-01-02T00:00:00Z", "2027-02-01T00:00:00Z"),
+            ("cron(0 0 1 nov-2 ? *)", "", "2027-02-02T00:00:00Z", "2027-11-01T00:00:00Z"),
+            ("cron(0 9 ? * FRI-MON *)", "", "2027-01-04T10:00:00Z", "2027-01-08T09:00:00Z"),
+            ("cron(0 1 ? * L *)", "", "2027-01-03T00:00:00Z", "2027-01-09T01:00:00Z"),
+            ("cron(0 1 ? * 6L *)", "", "2027-01-03T00:00:00Z", "2027-01-29T01:00:00Z"),
+            ("cron(0 0 1 1 ? 2030/5)", "", "2030-01-03T00:00:00Z", "2035-01-01T00:00:00Z"),
+            ("rate(1 minute)", "", "2027-01-05T00:00:30Z", "2027-01-05T00:01:00Z"),
+            ("rate(2 hours)", "", "2027-01-05T02:00:00Z", "2027-01-05T04:00:00Z"),
+        ];
+        for (text, zone, after, next) in rows {
+            let schedule = Schedule::parse(text, zone).unwrap();
+            let found = schedule.next(time(after), time("2027-01-05T00:00:00Z"));
+            assert_eq!(found, Some(time(next)), "{text} {zone} after {after}");
+        }
+        let once = Schedule::parse("at(2027-01-05T08:00:00)", "").unwrap();
+        assert_eq!(once.next(time("2027-01-05T08:00:00Z"), Timestamp::default()), None);
+    }
+
+    #[test]
+    fn what_is_no_schedule_is_refused_with_its_cause() {
+        let rows = [
+            ("every day", "", "is no schedule"),
+            ("cron(0 6 * * ?)", "", "it has 5"),
+            ("cron(99 6 * * ? *)", "", "is no cron expression"),
+            ("cron(0 25-3 * * ? *)", "", "is no cron expression"),
+            ("cron(0 22-3/0 * * ? *)", "", "is no cron expression"),
+            ("rate(1 minutes)", "", "is no rate"),
+            ("rate(5 minute)", "", "is no rate"),
+            ("rate(0 minutes)", "", "is no rate"),
+            ("at(tomorrow)", "", "is no time"),
+            ("rate(1 minute)", "Berlin", "is no time zone"),
+        ];
+        for (text, zone, expected) in rows {
+            let mistake = Schedule::parse(text, zone).unwrap_err().to_string();
+            assert!(mistake.contains(expected), "{text}: {mistake}");
+        }
+    }
+
+    #[test]
+    fn ranges_of_mute_rules_wrap_too() {
+        let schedule = Schedule::parse_mute("cron(0 22-3 * * FRI-MON)", "").unwrap();
+        let next = schedule.next(time("2027-01-04T23:00:00Z"), Timestamp::default());
+        assert_eq!(next, Some(time("2027-01-08T00:00:00Z")));
+    }
+
+    #[test]
+    fn a_time_that_never_comes_has_no_next_occurrence() {
+        for text in ["cron(0 0 30 2 ? *)", "cron(0 0 1 1 ? 2200)", "at(+262142-12-31T23:59:59)"] {
+            let schedule = Schedule::parse(text, "America/New_York").unwrap();
+            assert_eq!(schedule.next(time("2027-01-01T00:00:00Z"), Timestamp::default()), None, "{text}");
+        }
+    }
+}

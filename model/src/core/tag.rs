@@ -1,0 +1,88 @@
+//! Tags of any resource.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::ecs::v1 as pb;
+use serde::{Deserialize, Serialize};
+
+use crate::core::error::ApiError;
+
+/// Tags of one resource. Source: ECS API, `Tag`.
+pub const TAGS_PER_RESOURCE: usize = 50;
+const KEY_LENGTH: usize = 128;
+const VALUE_LENGTH: usize = 256;
+
+/// Reads tags, which must be few, short, unique, and not AWS's own.
+pub fn parse(tags: &[pb::Tag]) -> Result<Vec<Tag>, ApiError> {
+    if tags.len() > TAGS_PER_RESOURCE {
+        let message = format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {}.", tags.len());
+        return Err(ApiError::invalid(message));
+    }
+    let mut keys = BTreeSet::new();
+    let mut parsed = Vec::with_capacity(tags.len());
+    for tag in tags {
+        let (key, value) = (tag.key.as_deref().unwrap_or_default(), tag.value.as_deref().unwrap_or_default());
+        check(key, value)?;
+        if !keys.insert(key) {
+            return Err(ApiError::invalid(format!(
+                "Duplicate tag keys found: {key} is there more than once."
+            )));
+        }
+        parsed.push(Tag { key: key.to_owned(), value: value.to_owned() });
+    }
+    Ok(parsed)
+}
+
+/// Reads the tags of services that have a message of their own for them; by their keys.
+pub(crate) fn of_pairs<'a>(
+    pairs: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<BTreeMap<String, String>, ApiError> {
+    let tag =
+        |(key, value): (&str, &str)| pb::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
+    let tags = parse(&pairs.map(tag).collect::<Vec<_>>())?;
+    Ok(tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
+}
+
+/// Tags of a message that was admitted.
+pub fn parse_stored(tags: &[pb::Tag]) -> Vec<Tag> {
+    let parse = |tag: &pb::Tag| Tag { key: tag.key().to_owned(), value: tag.value().to_owned() };
+    tags.iter().map(parse).collect()
+}
+
+/// Tags as messages.
+pub fn render(tags: &[Tag]) -> Vec<pb::Tag> {
+    let render = |tag: &Tag| pb::Tag { key: Some(tag.key.clone()), value: Some(tag.value.clone()) };
+    tags.iter().map(render).collect()
+}
+
+fn check(key: &str, value: &str) -> Result<(), ApiError> {
+    let refuse = |message: String| Err(ApiError::invalid(message));
+    if key.is_empty() || key.chars().count() > KEY_LENGTH {
+        return refuse(format!("A tag key must have 1 to {KEY_LENGTH} characters: {key:?}."));
+    }
+    if value.chars().count() > VALUE_LENGTH {
+        return refuse(format!("The value of tag {key} must have at most {VALUE_LENGTH} characters."));
+    }
+    if key.get(..4).is_some_and(|prefix| prefix.eq_ignore_ascii_case("aws:")) {
+        return refuse(format!("Tag keys that begin with aws: are reserved: {key}."));
+    }
+    if !key.chars().chain(value.chars()).all(is_allowed) {
+        let message = format!("Tag {key} may only have letters, numbers, spaces and + - = . _ : / @ in it.");
+        return refuse(message);
+    }
+    Ok(())
+}
+
+/// Letters, numbers and spaces of any script. Source: ECS API, `Tag`.
+fn is_allowed(char: char) -> bool {
+    char.is_alphanumeric() || char.is_whitespace() || "+-=._:/@".contains(char)
+}
+
+/// A tag of any resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tag {
+    /// Unique on its resource.
+    pub key: String,
+    /// May be empty.
+    pub value: String,
+}

@@ -1,0 +1,150 @@
+//! Routes each command to the service that applies it.
+
+use crate::apply::{APPLIED, Applied, Context, UNCHANGED};
+use crate::change::Change;
+use crate::command::{Command, Envelope, Rejection, Reply};
+use crate::core::id::Revision;
+use crate::core::time::Timestamp;
+use crate::ecs::apply::{
+    capacity_provider, cluster, container_instance, forget, gateway, queue, report, rollout, service, tag,
+    task, task_definition, task_set,
+};
+use crate::iam::apply::access_key;
+use crate::state::State;
+use crate::{
+    acm, application_autoscaling, cloudwatch, codedeploy, ec2, elbv2, iam, logs, secretsmanager,
+    servicediscovery, ssm, volume,
+};
+
+mod region;
+
+// === impl State ===
+
+impl State {
+    /// Applies the command of log entry `revision`.
+    pub fn apply(&mut self, revision: Revision, envelope: &Envelope) -> Applied {
+        self.revision = revision;
+        let applied = region::apply(self, revision, envelope);
+        if applied.reply.is_ok() {
+            self.newest = self.newest.max(envelope.issued_at);
+        }
+        applied
+    }
+
+    /// Applies a command to the tables of this region.
+    pub(crate) fn apply_here(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
+        self.revision = revision;
+        let mut context = Context { state: self, revision, now, changes: Vec::new(), noted: false };
+        let reply = context.dispatch(command);
+        if context.noted {
+            context.changes.push(Change::History);
+        }
+        let changes = if reply.is_ok() { context.changes } else { Vec::new() };
+        Applied { reply, changes, region: self.region.clone() }
+    }
+
+    /// Notes a log entry without a command (a membership change, a leader's first entry).
+    pub fn skip(&mut self, revision: Revision) {
+        self.revision = revision;
+    }
+}
+
+// === impl Context ===
+
+impl Context<'_> {
+    fn dispatch(&mut self, command: &Command) -> Reply {
+        match command {
+            Command::Bootstrap(bootstrap) => cluster::bootstrap(self, bootstrap),
+            Command::PutAccessKey(key) => access_key::put(self, key),
+            Command::CreateCluster(cluster) => cluster::create(self, cluster),
+            Command::UpdateCluster(cluster) => cluster::update(self, cluster),
+            Command::DeleteCluster(name) => cluster::delete(self, name),
+            Command::RegisterTaskDefinition(definition) => task_definition::register(self, definition),
+            Command::DeregisterTaskDefinition(key) => task_definition::deregister(self, key),
+            Command::DeleteTaskDefinitions(keys) => task_definition::delete(self, keys),
+            Command::CreateService(service) => service::create(self, service),
+            Command::UpdateService(update) => service::update(self, update),
+            Command::DeleteService(key) => service::delete(self, key),
+            Command::AdvanceService(advance) => service::advance(self, advance),
+            Command::StartTasks(start) => task::start(self, start),
+            Command::StopTasks(stop) => task::stop(self, stop),
+            Command::RegisterInstance(instance) => container_instance::register(self, instance),
+            Command::SetInstanceStatus(set) => container_instance::set_status(self, set),
+            Command::DeregisterInstance { id, force } => container_instance::deregister(self, *id, *force),
+            Command::SetInstanceConnected { id, connected } => {
+                container_instance::set_connected(self, *id, *connected)
+            }
+            Command::PutAttributes(puts) => container_instance::put_attributes(self, puts),
+            Command::DeleteAttributes(deletes) => container_instance::delete_attributes(self, deletes),
+            Command::ReportTasks { instance, reports } => report::report(self, *instance, reports),
+            Command::Forget(forget) => forget::forget(self, forget),
+            Command::RecordRefusal(record) => service::record_refusal(self, record),
+            Command::StopServiceDeployment(stop) => rollout::stop(self, stop),
+            Command::ContinueServiceDeployment(go_on) => rollout::go_on(self, go_on),
+            Command::RecordHook(record) => rollout::record_hook(self, record),
+            Command::RollBackService(back) => rollout::roll_back(self, back),
+            Command::ChangeTaskSets(change) => task_set::change(self, change),
+            Command::TagResource(tagging) => tag::tag(self, tagging),
+            Command::PutAccountSetting(setting) => tag::put_account_setting(self, setting),
+            Command::PutCapacityProvider(provider) => capacity_provider::put(self, provider),
+            Command::DeleteCapacityProvider(name) => capacity_provider::delete(self, name),
+            Command::ProtectTasks(protection) => task::protect(self, protection),
+            Command::DeleteAccessKey(id) => access_key::delete(self, id),
+            Command::NoteKeyUse(uses) => access_key::note_use(self, uses),
+            Command::InRegion(_) => Err(Rejection::Malformed("a region has no regions".into())),
+            Command::QueueTasks(queue) => queue::queue(self, queue),
+            Command::PlaceTasks(place) => queue::place(self, place),
+            Command::PutParameter(put) => ssm::apply::put_parameter(self, put),
+            Command::TagParameter(change) => ssm::apply::tag_parameter(self, change),
+            Command::DeleteParameters(names) => ssm::apply::delete_parameters(self, names),
+            Command::ChangeSecret(change) => secretsmanager::apply::change(self, change),
+            Command::LabelParameter(change) => ssm::apply::label_parameter(self, change),
+            Command::MoveSecretStage(change) => secretsmanager::apply::move_stage(self, change),
+            Command::NoteTask(note) => task::note(self, note),
+            Command::EndAgent(id) => container_instance::end_agent(self, *id),
+            Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
+            Command::PutRole(role) => iam::apply::put_role(self, role),
+            Command::DeleteRole(name) => iam::apply::delete_role(self, name),
+            Command::PutIdentityProvider(provider) => iam::apply::put_provider(self, provider),
+            Command::DeleteIdentityProvider(place) => iam::apply::delete_provider(self, place),
+            Command::Elb(command) => elbv2::apply::apply(self, command),
+            Command::Acm(command) => acm::apply::apply(self, command),
+            Command::Volume(command) => volume::apply::apply(self, command),
+            Command::Together(commands) => self.together(commands),
+            Command::Gateway(command) => gateway::apply(self, command),
+            Command::Discovery(command) => servicediscovery::apply::apply(self, command),
+            Command::Autoscaling(command) => application_autoscaling::apply::apply(self, command),
+            Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
+            Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
+            Command::NoteStandings(notes) => elbv2::apply::note(self, notes),
+            Command::RaiseLevel(level) => self.raise_level(*level),
+            Command::PutSecurityGroup(group) => ec2::apply::put(self, group),
+            Command::DeleteSecurityGroup(id) => ec2::apply::delete(self, id),
+            Command::PutLogGroup(group) => logs::apply::put(self, group),
+            Command::DeleteLogGroup { name, id } => logs::apply::delete(self, name, *id),
+        }
+    }
+
+    /// What was changed before one of them is rejected is as it was.
+    fn together(&mut self, commands: &[Command]) -> Reply {
+        let before = self.state.clone();
+        for command in commands {
+            if let Err(rejection) = self.dispatch(command) {
+                *self.state = before;
+                return Err(rejection);
+            }
+        }
+        APPLIED
+    }
+
+    fn raise_level(&mut self, level: u32) -> Reply {
+        if level <= self.state.level {
+            return UNCHANGED;
+        }
+        self.state.level = level;
+        APPLIED
+    }
+}
+
+#[cfg(test)]
+mod tests;

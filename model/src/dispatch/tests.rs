@@ -1,0 +1,69 @@
+//! Any sequence of commands keeps the invariants, is the same when replayed, and survives a snapshot; what is refused
+//! changes nothing.
+
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use self::arbitrary::command;
+use crate::command::Command;
+use crate::core::id::ClusterName;
+use crate::ecs::cluster::Cluster;
+use crate::fixture::{self, Dice, Machine};
+use crate::state::State;
+use crate::state::invariant::check;
+
+mod arbitrary;
+mod instances;
+mod regions;
+mod reports;
+mod secrets;
+mod services;
+
+#[test]
+fn a_clock_that_is_put_back_does_not_make_the_state_younger() {
+    let mut machine = Machine::new();
+    let (start, later) = (machine.now, machine.now.plus(Duration::from_secs(3_600)));
+    for (now, name) in [(later, "a"), (start, "b")] {
+        machine.now = now;
+        machine.must(Command::CreateCluster(Cluster { name: ClusterName::new(name), ..fixture::cluster() }));
+        assert_eq!(machine.state.newest(), later);
+    }
+}
+
+/// The state as it would be had this revision not been.
+fn at_revision(mut state: State, revision: u64) -> State {
+    state.skip(revision);
+    state
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_commands_keep_the_invariants(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
+        let mut machine = Machine::new();
+        machine.log = Some(Vec::new());
+        for seed in seeds {
+            let mut dice = Dice::new(seed);
+            machine.now = machine.now.plus(Duration::from_millis(dice.below(20_000)));
+            let before = machine.state.clone();
+            let command = command(&machine.state, machine.now, &mut dice);
+            let text = format!("{command:?}");
+            if machine.apply(command).is_err() {
+                prop_assert!(at_revision(before, machine.revision) == machine.state, "refused, and yet: {text}");
+            }
+            let violations = check(&machine.state);
+            prop_assert!(violations.is_empty(), "{violations:?} after {text}");
+        }
+        let bytes = machine.state.encode_snapshot();
+        let restored = State::decode_snapshot(&bytes).expect("it was written by this build");
+        prop_assert!(restored == machine.state, "a snapshot lost something");
+
+        let mut replayed = Machine::new().state;
+        for (revision, envelope) in machine.log.iter().flatten() {
+            replayed.apply(*revision, envelope);
+        }
+        prop_assert!(replayed.encode_snapshot() == bytes, "the same log gave another state");
+    }
+}

@@ -1,0 +1,55 @@
+//! The same about load balancers, and how tasks stand with them.
+
+use berth_proto::elb::v2 as pb;
+
+use super::task_id;
+use crate::command::Command;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::elbv2::{self, Listener, LoadBalancer, Standing, StandingNote, TargetGroup};
+use crate::fixture::Dice;
+use crate::state::State;
+
+pub(super) fn command(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
+    let name = format!("b{}", dice.below(2));
+    Command::Elb(match dice.below(7) {
+        0 => {
+            let standing = *dice.pick(&[Standing::Healthy, Standing::Unhealthy, Standing::Released]);
+            return Command::NoteStandings(vec![StandingNote { task: task_id(state, dice), standing }]);
+        }
+        1 => elbv2::Command::DeleteBalancer(name),
+        2 => elbv2::Command::DeleteGroup(name),
+        3 => elbv2::Command::CreateGroup(Box::new(TargetGroup {
+            name,
+            id: dice.below(2),
+            ..TargetGroup::default()
+        })),
+        4 => {
+            let known = state.elb().groups().next();
+            let group = known.map(|known| TargetGroup {
+                generation: known.generation + u64::from(dice.percent(80)),
+                ..known.clone()
+            });
+            elbv2::Command::PutGroup(Box::new(group.unwrap_or_default()))
+        }
+        _ => elbv2::Command::PutBalancer(Box::new(balancer(state, name, now, dice))),
+    })
+}
+
+fn balancer(state: &State, name: String, now: Timestamp, dice: &mut Dice) -> LoadBalancer {
+    let known = state.elb().balancers().find(|known| known.name == name).map_or(0, |known| known.generation);
+    let group = state.elb().groups().next().map(|group| group.arn(state.scope()));
+    let tuple = pb::TargetGroupTuple { target_group_arn: group, weight: None };
+    let config = pb::ForwardConfig { target_groups: vec![tuple], ..pb::ForwardConfig::default() };
+    let action = pb::Action { forward_config: Some(config), ..pb::Action::default() };
+    let spec = pb::Listener { default_actions: vec![action], ..pb::Listener::default() };
+    let listener = Listener { id: dice.below(9), port: 80, spec: Wire::new(spec), ..Listener::default() };
+    LoadBalancer {
+        name,
+        id: dice.below(9),
+        created_at: now,
+        listeners: if dice.percent(70) { vec![listener] } else { Vec::new() },
+        generation: if dice.percent(80) { known + 1 } else { dice.below(5) },
+        ..LoadBalancer::default()
+    }
+}

@@ -1,0 +1,70 @@
+//! Read-only queries on the state of EC2.
+
+use crate::core::id::InstanceId;
+use crate::ec2::network::{Addressing, Block};
+use crate::ec2::security_group::SecurityGroup;
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::state::State;
+
+pub mod fleet;
+pub mod subnet;
+
+// === impl State ===
+
+impl State {
+    /// Every security group, by id.
+    pub fn security_groups(&self) -> impl Iterator<Item = &SecurityGroup> {
+        self.security_groups.values().map(AsRef::as_ref)
+    }
+
+    /// The security group with this id or name.
+    pub fn security_group(&self, id_or_name: &str) -> Option<&SecurityGroup> {
+        let by_id = self.security_groups.get(id_or_name).map(AsRef::as_ref);
+        by_id.or_else(|| self.security_groups().find(|group| group.name == id_or_name))
+    }
+}
+
+// === impl Addressing ===
+
+impl Addressing {
+    /// The block that an instance gets: its own if it has one, else a free one. `None`: all are in use.
+    ///
+    /// One that an instance had which is not forgotten yet is the last resort: its host may not know that it is over.
+    /// Where the search begins follows from the instance's id, so that instances that register at the same time seldom
+    /// want the same block.
+    pub fn choose(&self, state: &State, instance: InstanceId) -> Option<Block> {
+        let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
+        let own = known.and_then(|known| known.network).map(|place| place.block);
+        if let Some(own) = own.filter(|own| self.range.holds(*own)) {
+            return Some(own);
+        }
+        let others = |(id, block)| (id != instance).then_some(block);
+        let remembered: Vec<Block> = state.blocks_remembered().filter_map(others).collect();
+        let used: Vec<Block> = state.blocks_in_use().filter_map(others).collect();
+        self.first_beside(instance, &remembered).or_else(|| self.first_beside(instance, &used))
+    }
+}
+
+// === impl State ===
+
+impl State {
+    /// The blocks that may not be given to others, over all regions, and whose they are.
+    pub fn blocks_in_use(&self) -> impl Iterator<Item = (InstanceId, Block)> {
+        self.every_region().flat_map(|region| {
+            let held = region.instances().filter(|instance| region.holds_block(instance));
+            held.filter_map(|instance| Some((instance.id, instance.network?.block)))
+        })
+    }
+
+    /// The blocks of all instances that are not forgotten, over all regions, and whose they are.
+    fn blocks_remembered(&self) -> impl Iterator<Item = (InstanceId, Block)> {
+        let instances = self.every_region().flat_map(Self::instances);
+        instances.filter_map(|instance| Some((instance.id, instance.network?.block)))
+    }
+
+    /// Whether a task with an address of its block may be there.
+    fn holds_block(&self, instance: &ContainerInstance) -> bool {
+        instance.status != InstanceStatus::Inactive
+            || self.tasks_on(instance.id).any(|task| !task.is_stopped())
+    }
+}

@@ -1,0 +1,202 @@
+//! The network of all tasks, as far as agents need it: where instances are, and who is in which security group.
+//!
+//! It follows the state change by change. Its tables are persistent, so what differs between two of them is found
+//! without a look at the rest, and an agent hears of that alone: a fleet is as large as it likes, and whoever joins it
+//! costs each of the others one line.
+
+use core::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::agent::v1 as pb;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+
+use self::groups::Groups;
+use crate::change::Change;
+use crate::core::id::{InstanceId, Region, Revision};
+use crate::ec2::network::{Addressing, Place};
+use crate::ecs::container_instance::InstanceStatus;
+use crate::state::State;
+
+mod groups;
+pub mod merge;
+#[cfg(test)]
+mod tests;
+
+pub use merge::merge;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fleet {
+    /// Everything up to it is in here.
+    revision: Revision,
+    addressing: Addressing,
+    places: OrdMap<InstanceId, Place>,
+    regions: BTreeMap<Option<Region>, Groups>,
+}
+
+/// What an agent has to hear.
+#[derive(Clone, Debug, PartialEq)]
+pub enum News {
+    /// Everything.
+    Whole(pb::FleetNetwork),
+    /// What differs from what it was told.
+    Delta(pb::FleetNetworkDelta),
+}
+
+// === impl Fleet ===
+
+impl Fleet {
+    /// Nobody yet.
+    pub fn new(addressing: Addressing) -> Self {
+        Self { revision: 0, addressing, places: OrdMap::new(), regions: BTreeMap::new() }
+    }
+
+    /// As it is in this state, which is that of all regions.
+    pub fn of(state: &State, addressing: Addressing) -> Self {
+        let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
+        for region in state.every_region() {
+            for instance in region.instances() {
+                fleet.follow_instance(region, instance.id);
+            }
+            fleet.follow_groups(region);
+        }
+        fleet
+    }
+
+    /// Follows what a revision changed in a region, of which this is the state then or later. Whether it matters here.
+    pub fn follow(&mut self, region: &State, revision: Revision, changes: &[Change]) -> bool {
+        let (key, mut is_touched) = (region.region().cloned(), false);
+        for change in changes {
+            is_touched |= match change {
+                Change::Instance { id, .. } => {
+                    let groups = self.regions.get_mut(&key);
+                    let is_member = groups.is_some_and(|groups| groups.follow_host(region, *id));
+                    self.follow_instance(region, *id) || is_member
+                }
+                Change::Task { id, .. } => {
+                    self.regions.get_mut(&key).is_some_and(|groups| groups.follow(region, *id))
+                }
+                Change::SecurityGroup(_) => self.follow_groups(region),
+                Change::Cluster(_)
+                | Change::TaskDefinition(_)
+                | Change::Service(_)
+                | Change::Manifest(_)
+                | Change::AccessKey(_)
+                | Change::Alarm(_)
+                | Change::History => false,
+            };
+        }
+        // What was changed before the state that this began with may be told again.
+        self.revision = self.revision.max(revision);
+        is_touched
+    }
+
+    /// Begins anew with this state, which is that of all regions. Whether anything is other than before.
+    pub fn renew(&mut self, state: &State) -> bool {
+        let fleet = Self::of(state, self.addressing);
+        let is_other = !fleet.is_same(self);
+        *self = fleet;
+        is_other
+    }
+
+    /// Whether it says the same, as of whatever revision.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.addressing, &self.places, &self.regions) == (other.addressing, &other.places, &other.regions)
+    }
+
+    fn follow_instance(&mut self, region: &State, id: InstanceId) -> bool {
+        // One that is lost may be so to the controllers only: its tasks are reached as long as they can be.
+        let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
+        let place = there.and_then(|instance| instance.network);
+        if self.places.get(&id) == place.as_ref() {
+            return false;
+        }
+        match place {
+            Some(place) => self.places.insert(id, place),
+            None => self.places.remove(&id),
+        };
+        true
+    }
+
+    /// Rules may have changed, and whom a name means.
+    fn follow_groups(&mut self, region: &State) -> bool {
+        let (key, groups) = (region.region().cloned(), Groups::of(region));
+        if self.regions.get(&key) == groups.as_ref() {
+            return false;
+        }
+        match groups {
+            Some(groups) => self.regions.insert(key, groups),
+            None => self.regions.remove(&key),
+        };
+        true
+    }
+
+    /// What the agent of an instance needs of it; none when its tasks have no addresses.
+    pub fn whole(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
+        let own = self.places.get(&instance)?;
+        // An agent that knows nothing of encryption has no way to anybody either.
+        let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
+        let groups = self.groups(region).map(|groups| groups.whole(instance));
+        Some(pb::FleetNetwork {
+            generation: self.revision,
+            range: self.addressing.range.to_string(),
+            overlay_only: self.addressing.overlay_only,
+            encrypted: self.addressing.encrypted,
+            block: own.block.to_string(),
+            peers: others.filter_map(|(_, place)| self.peer(place)).collect(),
+            security_groups: groups.unwrap_or_default(),
+        })
+    }
+
+    /// What the agent of an instance has to hear that was told what `told` says; none when that is still so.
+    pub fn news(&self, told: &Self, region: Option<&Region>, instance: InstanceId) -> Option<News> {
+        let own = self.places.get(&instance)?;
+        if (told.places.get(&instance), told.addressing) != (Some(own), self.addressing) {
+            return self.whole(region, instance).map(News::Whole);
+        }
+        let mut delta = pb::FleetNetworkDelta::default();
+        if self.addressing.connects(own) {
+            self.add_peers(told, &mut delta);
+        }
+        let none = Groups::default();
+        let (before, now) = (told.groups(region).unwrap_or(&none), self.groups(region).unwrap_or(&none));
+        now.add_news(before, instance, &mut delta);
+        let is_same = delta == pb::FleetNetworkDelta::default();
+        (!is_same).then_some(News::Delta(pb::FleetNetworkDelta { generation: self.revision, ..delta }))
+    }
+
+    fn groups(&self, region: Option<&Region>) -> Option<&Groups> {
+        self.regions.get(&region.cloned())
+    }
+
+    /// An instance as others see it; none when they cannot reach it.
+    fn peer(&self, place: &Place) -> Option<pb::NetworkPeer> {
+        let key = place.public_key.filter(|_| self.addressing.encrypted);
+        self.addressing.connects(place).then(|| pb::NetworkPeer {
+            block: place.block.to_string(),
+            address: place.address.to_string(),
+            public_key: key.map(|key| key.to_string()).unwrap_or_default(),
+        })
+    }
+
+    fn add_peers(&self, told: &Self, delta: &mut pb::FleetNetworkDelta) {
+        for item in told.places.diff(&self.places) {
+            let (before, after) = match item {
+                DiffItem::Add(_, place) => (None, self.peer(place)),
+                DiffItem::Update { old, new } => (self.peer(old.1), self.peer(new.1)),
+                DiffItem::Remove(_, place) => (self.peer(place), None),
+            };
+            if before != after {
+                delta.gone_peers.extend(before.map(|peer| peer.block));
+                delta.peers.extend(after);
+            }
+        }
+    }
+}
+
+/// Addresses as they are written.
+fn written(addresses: impl IntoIterator<Item = Ipv4Addr>) -> Vec<String> {
+    let all: BTreeSet<Ipv4Addr> = addresses.into_iter().collect();
+    all.iter().map(ToString::to_string).collect()
+}

@@ -1,0 +1,264 @@
+//! The security groups of a region, and the addresses of the tasks in them.
+
+use core::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::agent::v1 as pb;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+
+use super::written;
+use crate::core::id::{InstanceId, TaskId};
+use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup, render};
+use crate::ecs::container_instance::InstanceStatus;
+use crate::servicediscovery::view::connect;
+use crate::state::State;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Groups {
+    groups: OrdMap<String, Arc<SecurityGroup>>,
+    /// What each task adds to the rest of the tables.
+    tasks: OrdMap<TaskId, Part>,
+    /// Addresses in each group, and how many tasks have them: one that ends may be gone later than the next one comes.
+    members: Counts<String, Ipv4Addr>,
+    /// The groups that tasks of each instance are in, and how many tasks.
+    used: Counts<InstanceId, String>,
+    /// The groups of load balancers: who lets those in, lets in the hosts from which their requests come.
+    of_balancers: BTreeSet<String>,
+    /// From where requests of each host come.
+    hosts: OrdMap<InstanceId, Vec<Ipv4Addr>>,
+}
+
+/// All hosts, from which proxies speak.
+const PROXIES: &str = "sg-proxies";
+
+type Counts<K, V> = OrdMap<K, OrdMap<V, u32>>;
+
+/// A task that is in groups.
+#[derive(Clone, Debug, PartialEq)]
+struct Part {
+    instance: InstanceId,
+    /// Ids of groups that somebody made.
+    groups: BTreeSet<String>,
+    address: Option<Ipv4Addr>,
+}
+
+/// A group that an agent has to know.
+#[derive(Debug, PartialEq)]
+struct Shown<'a> {
+    group: &'a SecurityGroup,
+    /// A rule says who is in it, so that matters.
+    is_named: bool,
+}
+
+// === impl Part ===
+
+impl Part {
+    fn of(region: &State, id: TaskId) -> Option<Self> {
+        let task = region.task(id).filter(|task| !task.is_stopped())?;
+        let named = task.network.as_ref()?.security_groups.iter();
+        let groups: BTreeSet<String> =
+            named.filter_map(|name| region.security_group(name)).map(|group| group.id.clone()).collect();
+        if groups.is_empty() {
+            return None;
+        }
+        let ports = connect::proxy_groups(region, task);
+        let groups = groups.into_iter().chain(ports).collect();
+        Some(Self { instance: task.instance, groups, address: task.observed.address })
+    }
+}
+
+// === impl Groups ===
+
+impl Groups {
+    /// Those of a region; none when nobody made any, and then nobody is in one.
+    pub(super) fn of(region: &State) -> Option<Self> {
+        let all = region.security_groups().map(|group| (group.id.clone(), Arc::new(group.clone())));
+        let mut groups = Self { groups: all.collect(), ..Self::default() };
+        if groups.groups.is_empty() {
+            return None;
+        }
+        let balancers = region.elb().balancers();
+        groups.of_balancers =
+            balancers.flat_map(|balancer| &balancer.spec.security_groups).cloned().collect();
+        groups.of_balancers.insert(PROXIES.to_owned());
+        for task in region.tasks() {
+            groups.follow(region, task.id);
+        }
+        for instance in region.instances() {
+            groups.follow_host(region, instance.id);
+        }
+        Some(groups)
+    }
+
+    /// Follows an instance that changed. Whether that matters.
+    pub(super) fn follow_host(&mut self, region: &State, id: InstanceId) -> bool {
+        let there = region.instance(id).filter(|instance| instance.status != InstanceStatus::Inactive);
+        // Directly it comes from the host's address, and over the overlay from the first of its block.
+        let network = there.and_then(|instance| instance.network);
+        let own = network.into_iter().flat_map(|place| [place.address, place.block.first()]);
+        let now: Vec<Ipv4Addr> = own.collect();
+        let before = self.hosts.get(&id).cloned().unwrap_or_default();
+        if before == now {
+            return false;
+        }
+        for group in self.of_balancers.clone() {
+            for (addresses, comes) in [(&before, false), (&now, true)] {
+                for address in addresses {
+                    count(&mut self.members, group.clone(), *address, comes);
+                }
+            }
+        }
+        if now.is_empty() {
+            self.hosts.remove(&id)
+        } else {
+            self.hosts.insert(id, now)
+        };
+        !self.of_balancers.is_empty()
+    }
+
+    /// Follows a task that changed. Whether that matters.
+    pub(super) fn follow(&mut self, region: &State, id: TaskId) -> bool {
+        let part = Part::of(region, id);
+        if self.tasks.get(&id) == part.as_ref() {
+            return false;
+        }
+        if let Some(before) = self.tasks.remove(&id) {
+            self.count(&before, false);
+        }
+        if let Some(part) = part {
+            for id in part.groups.iter().filter(|id| connect::is_port_group(id)) {
+                self.groups.entry(id.clone()).or_insert_with(|| Arc::new(port_group(id)));
+                self.groups.entry(PROXIES.to_owned()).or_insert_with(|| Arc::new(nameless(PROXIES)));
+            }
+            self.count(&part, true);
+            self.tasks.insert(id, part);
+        }
+        true
+    }
+
+    fn count(&mut self, part: &Part, comes: bool) {
+        for group in &part.groups {
+            count(&mut self.used, part.instance, group.clone(), comes);
+            if let Some(address) = part.address {
+                count(&mut self.members, group.clone(), address, comes);
+            }
+        }
+    }
+
+    /// All that the agent of an instance has to know.
+    pub(super) fn whole(&self, instance: InstanceId) -> Vec<pb::SecurityGroupRules> {
+        self.shown_to(instance).values().map(|shown| self.rules(shown)).collect()
+    }
+
+    /// The groups that tasks of the instance are in, and those that their rules name.
+    fn shown_to(&self, instance: InstanceId) -> BTreeMap<&str, Shown<'_>> {
+        let used: Vec<&SecurityGroup> = self
+            .used
+            .get(&instance)
+            .into_iter()
+            .flat_map(OrdMap::keys)
+            .filter_map(|id| self.group(id))
+            .collect();
+        let named: BTreeSet<&str> = used.iter().flat_map(|group| group.named_groups()).collect();
+        let beside = named.iter().filter_map(|id| self.group(id));
+        let shown = |group: &'_ SecurityGroup| named.contains(group.id.as_str());
+        let all = used.iter().copied().chain(beside);
+        all.map(|group| (group.id.as_str(), Shown { group, is_named: shown(group) })).collect()
+    }
+
+    fn group(&self, id: &str) -> Option<&SecurityGroup> {
+        self.groups.get(id).map(AsRef::as_ref)
+    }
+
+    fn rules(&self, shown: &Shown<'_>) -> pb::SecurityGroupRules {
+        let Shown { group, is_named } = shown;
+        let members = self.members.get(&group.id).filter(|_| *is_named);
+        // Tasks have no addresses of IPv6.
+        let rules = |all: &[Rule]| {
+            all.iter().filter(|rule| !matches!(rule.peer, Peer::Ipv6(_))).map(render).collect()
+        };
+        pb::SecurityGroupRules {
+            group_id: group.id.clone(),
+            name: group.name.clone(),
+            ingress: rules(&group.ingress),
+            egress: rules(&group.egress),
+            members: written(members.into_iter().flat_map(OrdMap::keys).copied()),
+        }
+    }
+
+    /// What the agent of an instance has to hear of groups that was told what `told` says.
+    pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
+        let (before, now) = (told.shown_to(instance), self.shown_to(instance));
+        for (id, shown) in &now {
+            if before.get(id) != Some(shown) {
+                delta.security_groups.push(self.rules(shown));
+            } else if shown.is_named {
+                delta.members.extend(self.moves(told, id));
+            }
+        }
+        let gone = before.keys().filter(|id| !now.contains_key(*id));
+        delta.gone_security_groups.extend(gone.map(|id| (*id).to_owned()));
+    }
+
+    /// Who joined a group and who left it.
+    fn moves(&self, told: &Self, group: &str) -> Option<pb::SecurityGroupMembers> {
+        let nobody = OrdMap::new();
+        let (before, now) =
+            (told.members.get(group).unwrap_or(&nobody), self.members.get(group).unwrap_or(&nobody));
+        let (mut left, mut joined) = (Vec::new(), Vec::new());
+        for item in before.diff(now) {
+            match item {
+                DiffItem::Add(address, _) => joined.push(*address),
+                DiffItem::Remove(address, _) => left.push(*address),
+                // More tasks have it, or fewer.
+                DiffItem::Update { .. } => {}
+            }
+        }
+        let is_same = left.is_empty() && joined.is_empty();
+        (!is_same).then(|| pb::SecurityGroupMembers {
+            group_id: group.to_owned(),
+            left: written(left),
+            joined: written(joined),
+        })
+    }
+}
+
+/// A group that lets in the proxies of all hosts to one port.
+fn port_group(id: &str) -> SecurityGroup {
+    let port = id.trim_start_matches(|sign: char| !sign.is_ascii_digit()).parse().ok();
+    let rule = Rule {
+        protocol: if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp },
+        ports: port.map(|port| (port, port)),
+        peer: Peer::Group(PROXIES.to_owned()),
+        description: String::new(),
+    };
+    SecurityGroup { ingress: vec![rule], ..nameless(id) }
+}
+
+fn nameless(id: &str) -> SecurityGroup {
+    SecurityGroup {
+        id: id.to_owned(),
+        name: id.to_owned(),
+        description: String::new(),
+        ingress: Vec::new(),
+        egress: Vec::new(),
+        generation: 0,
+        tags: BTreeMap::new(),
+    }
+}
+
+/// Counts one more, or one less. What is counted no more is not there.
+fn count<K: Ord + Clone, V: Ord + Clone>(counts: &mut Counts<K, V>, key: K, value: V, comes: bool) {
+    let of_key = counts.entry(key.clone()).or_default();
+    let count = of_key.get(&value).copied().unwrap_or(0);
+    match if comes { count + 1 } else { count.saturating_sub(1) } {
+        0 => of_key.remove(&value),
+        count => of_key.insert(value, count),
+    };
+    if of_key.is_empty() {
+        counts.remove(&key);
+    }
+}

@@ -1,0 +1,293 @@
+//! Whoever follows has what the state says, and whoever is told the difference has the whole.
+
+use std::sync::Arc;
+
+use berth_proto::elb::v2 as elb;
+use proptest::prelude::*;
+
+use super::*;
+use crate::command::Command;
+use crate::core::id::TaskId;
+use crate::core::wire::Wire;
+use crate::ec2::network::{Block, Membership, PublicKey};
+use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::elbv2::LoadBalancer;
+use crate::fixture::{self, Dice, Machine};
+
+const INSTANCES: u64 = 4;
+const GROUPS: u64 = 3;
+
+struct World {
+    machine: Machine,
+    definition: crate::ecs::task_definition::TaskDefinition,
+    tasks: Vec<TaskId>,
+}
+
+// === impl World ===
+
+impl World {
+    fn new() -> Self {
+        let mut machine = Machine::new();
+        let definition = fixture::definition("web", 1, 1, 1);
+        machine.define(&definition);
+        Self { machine, definition, tasks: Vec::new() }
+    }
+
+    /// Registers an instance, or says that it is elsewhere now.
+    fn place(&mut self, number: u64, host: u8, key: u8) {
+        let mut instance = fixture::instance(number.into(), "a", 1024, 1024);
+        instance.version = self.machine.revision + 1;
+        instance.network = Some(Place {
+            address: Ipv4Addr::new(10, 0, 0, host),
+            block: format!("100.64.{number}.0/24").parse().expect("a block"),
+            public_key: (key > 0).then(|| PublicKey::new([key; 32])),
+        });
+        self.apply(Command::RegisterInstance(Box::new(instance)));
+    }
+
+    fn put_group(&mut self, number: u64, names: u64) {
+        let peer = match names {
+            0 => Peer::Addresses("0.0.0.0/0".parse::<Block>().expect("a block")),
+            names => Peer::Group(format!("sg-{names}")),
+        };
+        let group = SecurityGroup {
+            tags: BTreeMap::new(),
+            id: format!("sg-{number}"),
+            name: format!("group{number}"),
+            description: String::new(),
+            ingress: vec![Rule { protocol: Protocol::Tcp, ports: None, peer, description: String::new() }],
+            egress: Vec::new(),
+            generation: self
+                .machine
+                .state
+                .security_group(&format!("sg-{number}"))
+                .map_or(1, |it| it.generation + 1),
+        };
+        self.apply(Command::PutSecurityGroup(Box::new(group)));
+    }
+
+    /// Puts a load balancer into some group, or into none.
+    fn balance(&mut self, dice: &mut Dice) {
+        let known = self.machine.state.elb().balancers().next().map_or(0, |known| known.generation);
+        let group = dice.percent(80).then(|| format!("sg-{}", dice.below(GROUPS) + 1));
+        let spec = elb::LoadBalancer { security_groups: group.into_iter().collect(), ..Default::default() };
+        let balancer = LoadBalancer {
+            name: "shop".to_owned(),
+            spec: Wire::new(spec),
+            generation: known + 1,
+            ..LoadBalancer::default()
+        };
+        self.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
+    }
+
+    fn start(&mut self, on: u64, groups: &[u64]) {
+        if self.machine.state.instance(InstanceId::new(on.into())).is_none() {
+            return;
+        }
+        let number = u128::try_from(self.tasks.len()).expect("a few") + 1;
+        let mut task = fixture::task(number, on.into(), &self.definition, "family:web");
+        let security_groups = groups.iter().map(|group| format!("group{group}")).collect();
+        task.network = Some(Arc::new(Membership { subnets: Vec::new(), security_groups }));
+        let id = task.id;
+        self.apply(Command::StartTasks(crate::ecs::command::StartTasks { service: None, tasks: vec![task] }));
+        if self.machine.state.task(id).is_some() {
+            self.tasks.push(id);
+        }
+    }
+
+    /// What is refused changes nothing, here as elsewhere.
+    fn apply(&mut self, command: Command) {
+        let _refused_or_not = self.machine.apply(command);
+    }
+
+    fn step(&mut self, dice: &mut Dice) {
+        let byte = |dice: &mut Dice, bound| u8::try_from(dice.below(bound)).expect("it is small");
+        match dice.below(11) {
+            10 => self.balance(dice),
+            0..=2 => {
+                let (host, key) = (byte(dice, 3), byte(dice, 3));
+                self.place(dice.below(INSTANCES) + 1, host, key);
+            }
+            3 => {
+                let id = InstanceId::new((dice.below(INSTANCES) + 1).into());
+                self.apply(Command::DeregisterInstance { id, force: true });
+            }
+            4 | 5 => self.put_group(dice.below(GROUPS) + 1, dice.below(GROUPS + 1)),
+            6 => self.apply(Command::DeleteSecurityGroup(format!("sg-{}", dice.below(GROUPS) + 1))),
+            7 | 8 => {
+                let groups = [dice.below(GROUPS) + 1, dice.below(GROUPS) + 1];
+                self.start(dice.below(INSTANCES) + 1, &groups);
+            }
+            _ => self.report(dice),
+        }
+    }
+
+    /// A task gets an address, which another had perhaps, or ends.
+    fn report(&mut self, dice: &mut Dice) {
+        let there: Vec<TaskId> =
+            self.tasks.iter().copied().filter(|id| self.machine.state.task(*id).is_some()).collect();
+        if there.is_empty() {
+            return;
+        }
+        let task = *dice.pick(&there);
+        if dice.percent(30) {
+            return self.machine.end(task);
+        }
+        let address = Ipv4Addr::new(100, 64, 1, u8::try_from(dice.below(4)).expect("it is small"));
+        self.machine.observe(task, |observed| observed.address = Some(address));
+    }
+}
+
+/// What an agent knows, whatever the order in which it heard it.
+fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
+    message.generation = 0;
+    message.peers.sort_by(|one, other| one.block.cmp(&other.block));
+    message.security_groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
+    for group in &mut message.security_groups {
+        group.members.sort();
+    }
+    message
+}
+
+/// An agent and what its session last told it.
+#[derive(Default)]
+struct Agent {
+    told: Option<Fleet>,
+    knows: Option<pb::FleetNetwork>,
+}
+
+// === impl Agent ===
+
+impl Agent {
+    fn hear(&mut self, fleet: &Fleet, id: InstanceId) {
+        let news = match &self.told {
+            Some(told) => fleet.news(told, None, id),
+            None => fleet.whole(None, id).map(News::Whole),
+        };
+        match (news, &mut self.knows) {
+            (Some(News::Whole(whole)), knows) => *knows = Some(whole),
+            (Some(News::Delta(delta)), Some(knows)) => merge(knows, delta),
+            (Some(News::Delta(_)), None) => panic!("a difference to nothing"),
+            (None, _) => {}
+        }
+        self.told = Some(fleet.clone());
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn whoever_follows_and_whoever_hears_the_differences_know_the_whole(
+        seeds in proptest::collection::vec(any::<u64>(), 1..120),
+        encrypted in any::<bool>(),
+    ) {
+        let addressing = Addressing { encrypted, ..Addressing::DEFAULT };
+        let mut world = World::new();
+        let mut fleet = Fleet::new(addressing);
+        let mut agents: BTreeMap<InstanceId, Agent> = BTreeMap::new();
+        for seed in seeds {
+            let mut dice = Dice::new(seed);
+            world.machine.log = Some(Vec::new());
+            let before = world.machine.state.clone();
+            world.step(&mut dice);
+            let mut replayed = before;
+            for (revision, envelope) in world.machine.log.take().into_iter().flatten() {
+                let changes = replayed.apply(revision, &envelope).changes;
+                fleet.follow(&world.machine.state, revision, &changes);
+            }
+            let expected = Fleet::of(&world.machine.state, addressing);
+            prop_assert!(fleet.is_same(&expected), "{fleet:?}\nand not\n{expected:?}");
+            // Some hear of everything, some of several changes at once.
+            for number in (1..=INSTANCES).filter(|_| dice.percent(50)) {
+                let id = InstanceId::new(number.into());
+                let agent = agents.entry(id).or_default();
+                agent.hear(&fleet, id);
+                if let Some(whole) = expected.whole(None, id) {
+                    prop_assert_eq!(agent.knows.clone().map(sorted), Some(sorted(whole)));
+                }
+            }
+        }
+    }
+}
+
+fn id(number: u128) -> InstanceId {
+    InstanceId::new(number)
+}
+
+#[test]
+fn an_agent_hears_of_the_others_that_have_blocks() {
+    let mut world = World::new();
+    world.place(1, 1, 0);
+    world.place(2, 2, 0);
+    world.machine.register(fixture::instance(3, "a", 1024, 1024));
+    let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let told = fleet.whole(None, id(1)).expect("it has a block");
+    assert_eq!((told.range.as_str(), told.block.as_str()), ("100.64.0.0/10", "100.64.1.0/24"));
+    let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.block, &*peer.address)).collect();
+    assert_eq!(peers, [("100.64.2.0/24", "10.0.0.2")]);
+    assert!(fleet.whole(None, id(3)).is_none(), "its tasks have no addresses");
+    world.machine.must(Command::DeregisterInstance { id: id(2), force: false });
+    let fewer = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let gone = pb::FleetNetworkDelta {
+        generation: fewer.revision,
+        gone_peers: vec!["100.64.2.0/24".to_owned()],
+        ..Default::default()
+    };
+    assert_eq!(fewer.news(&fleet, None, id(1)), Some(News::Delta(gone)));
+}
+
+#[test]
+fn where_everything_is_encrypted_only_those_with_keys_hear_of_each_other() {
+    let mut world = World::new();
+    for (number, key) in [(1, 1), (2, 2), (3, 0)] {
+        world.place(number, u8::try_from(number).unwrap(), key);
+    }
+    let encrypted = Fleet::of(&world.machine.state, Addressing { encrypted: true, ..Addressing::DEFAULT });
+    let told = encrypted.whole(None, id(1)).expect("it has a block");
+    let peers: Vec<_> = told.peers.iter().map(|peer| (&*peer.address, &*peer.public_key)).collect();
+    assert_eq!((told.encrypted, peers), (true, vec![("10.0.0.2", &*PublicKey::new([2; 32]).to_string())]));
+    let told = encrypted.whole(None, id(3)).expect("it has a block");
+    assert_eq!((told.encrypted, told.peers, told.block), (true, Vec::new(), "100.64.3.0/24".to_owned()));
+    let open =
+        Fleet::of(&world.machine.state, Addressing::DEFAULT).whole(None, id(1)).expect("it has a block");
+    assert!(open.peers.len() == 2 && open.peers.iter().all(|peer| peer.public_key.is_empty()));
+}
+
+#[test]
+fn what_changes_nothing_of_the_network_is_not_told() {
+    let mut world = World::new();
+    world.place(1, 1, 0);
+    world.place(2, 2, 0);
+    let before = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    world.machine.must(Command::SetInstanceConnected { id: id(2), connected: false });
+    world.put_group(1, 0);
+    let after = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    assert_eq!(
+        after.news(&before, None, id(1)),
+        None,
+        "one is lost to the controllers only, and nobody is in the group"
+    );
+}
+
+#[test]
+fn who_lets_in_a_load_balancer_lets_in_the_hosts_that_it_is_on() {
+    let mut world = World::new();
+    world.place(1, 1, 0);
+    world.place(2, 2, 0);
+    world.put_group(1, 0);
+    world.put_group(2, 1);
+    let spec = elb::LoadBalancer { security_groups: vec!["sg-1".to_owned()], ..Default::default() };
+    let balancer = LoadBalancer {
+        name: "shop".to_owned(),
+        spec: Wire::new(spec),
+        generation: 1,
+        ..LoadBalancer::default()
+    };
+    world.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
+    world.start(1, &[2]);
+    let fleet = Fleet::of(&world.machine.state, Addressing::DEFAULT);
+    let told = fleet.whole(None, InstanceId::new(1)).expect("it has addresses");
+    let door = told.security_groups.iter().find(|group| group.group_id == "sg-1").expect("it is named");
+    assert_eq!(door.members, ["10.0.0.1", "10.0.0.2", "100.64.1.0", "100.64.2.0"]);
+}

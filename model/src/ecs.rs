@@ -1,0 +1,23 @@
+//! ECS: clusters, container instances, task definitions, tasks, services and gateways.
+
+pub mod account_setting;
+pub(crate) mod apply;
+pub mod attribute;
+pub mod capacity_provider;
+pub mod cluster;
+pub mod command;
+pub mod container_instance;
+pub mod environment_file;
+pub mod gateway;
+pub mod instance_health;
+pub mod interruption;
+pub mod lease;
+pub mod limits;
+pub mod placement;
+pub mod plan;
+pub mod resource;
+pub mod service;
+pub mod task;
+pub mod task_definition;
+pub mod validate;
+pub mod view;

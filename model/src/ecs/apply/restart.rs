@@ -1,0 +1,72 @@
+//! Restart policies of services. A task that is not to be replaced lowers the desired count in the log entry that reports its exit, so no
+//! planner ever sees a gap to fill.
+
+use super::rollout::failure_of;
+use super::service::record_event;
+use crate::apply::Context;
+use crate::change::Change;
+use crate::ecs::task::{DesiredStatus, StopCode, Task, TaskStatus};
+use crate::state::State;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    Success,
+    Failure,
+}
+
+/// Whether a task exited with 0 in a service where that is not a crash.
+pub(super) fn has_completed(state: &State, task: &Task) -> bool {
+    exit(state, task) == Some(Exit::Success)
+}
+
+/// Counts the exit of a task, on the first report that shows it.
+pub(super) fn note_exit(context: &mut Context<'_>, before: &Task, after: &Task) {
+    if before.desired != DesiredStatus::Running || exit(context.state, before).is_some() {
+        return;
+    }
+    let Some(exit) = exit(context.state, after) else { return };
+    let Some(key) = after.service() else { return };
+    let now = context.now;
+    let Ok(service) = context.service_mut(&key) else { return };
+    let attempts = service.spec.restart_policy.and_then(|policy| policy.max_attempts);
+    let Some(primary) = service.deployments.first_mut().filter(|one| Some(one.id) == after.deployment())
+    else {
+        return;
+    };
+    let (count, outcome) = match exit {
+        Exit::Success => (primary.trouble.completed_count.get_or_insert(0), "completed"),
+        Exit::Failure => (primary.trouble.failed_count.get_or_insert(0), "failed"),
+    };
+    *count = count.saturating_add(1);
+    if exit == Exit::Success || attempts.is_some_and(|attempts| *count > attempts.unsigned_abs()) {
+        if exit == Exit::Failure {
+            *primary.trouble.abandoned_count.get_or_insert(0) += 1;
+            // The planner may scale the task in before it is STOPPED, and then no crash is recorded.
+            primary.trouble.last_failure = Some(failure_of(after, now));
+        }
+        service.desired_count = service.desired_count.saturating_sub(1);
+        service.generation += 1;
+        service.steady = false;
+        let message = format!(
+            "(service {}) (task {}) {outcome}. The restart policy does not replace it.",
+            key.name, after.id
+        );
+        record_event(context, &key, &message);
+    }
+    context.changed(Change::Service(key));
+}
+
+/// How a task of a service with a restart policy ended by itself. A container that vanished has no exit code and is replaced.
+fn exit(state: &State, task: &Task) -> Option<Exit> {
+    let stop = task.observed.stop.as_ref().filter(|_| task.observed.last_status > TaskStatus::Running)?;
+    state.service(&task.service()?)?.spec.restart_policy?;
+    if stop.code != StopCode::EssentialContainerExited {
+        return (stop.code == StopCode::TaskFailedToStart).then_some(Exit::Failure);
+    }
+    let containers = &state.task_definition(&task.definition)?.definition.container_definitions;
+    let is_sidecar =
+        |name: &str| containers.iter().any(|one| one.name() == name && one.essential == Some(false));
+    let essential = task.observed.containers.iter().filter(|seen| !is_sidecar(&seen.name));
+    let has_failed = essential.filter_map(|seen| seen.exit_code).map(|code| code != 0).max()?;
+    Some(if has_failed { Exit::Failure } else { Exit::Success })
+}

@@ -1,0 +1,169 @@
+//! Instances whose owner wants back what tasks of FARGATE_SPOT have of them: at once, or outside the hours that he set.
+//!
+//! Both are attributes, so they need no state of their own. While [`INTERRUPTED`] is there, no such task is placed; those that
+//! are there have [`NOTICE`], in which a service's successor comes first ([`crate::ecs::plan::interruption`]).
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::core::time::Timestamp;
+use crate::ecs::attribute::Attributes;
+use crate::ecs::capacity_provider::SPOT;
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::task::Task;
+
+/// The attribute that says since when, in seconds since 1970, and whether the hours did it. Berth alone writes it.
+pub const INTERRUPTED: &str = "berth.interrupted";
+/// The attribute with the [`Hours`] at which an instance has room for such tasks.
+pub const HOURS: &str = "berth.spot-hours";
+/// How long a task may go on. Source: ECS developer guide, "Fargate Spot termination notices".
+pub const NOTICE: Duration = Duration::from_secs(120);
+/// Why such a task stops. Source: as above.
+pub const REASON: &str = "Your Spot Task was interrupted.";
+
+const BY_HOURS: &str = " by its hours";
+const MINUTE_MS: i64 = 60_000;
+const DAY: i64 = 24 * 60;
+
+/// An interruption that holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Interruption {
+    /// When it began.
+    pub since: Timestamp,
+    /// It ends with the next hours; otherwise somebody ends it.
+    pub by_hours: bool,
+}
+
+/// From one minute of the day to another, in UTC: `20:00-06:00`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hours {
+    from: i64,
+    until: i64,
+}
+
+/// Why a text is no [`Hours`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the hours are two different times of the day in UTC, such as 20:00-06:00")]
+pub struct NoHours;
+
+/// Whether a task has to leave: its instance is interrupted, and it is of those that this is about.
+pub fn concerns(task: &Task, instance: &ContainerInstance) -> bool {
+    instance.custom_attributes.has(INTERRUPTED) && is_interruptible(task)
+}
+
+/// Whether it is a task of FARGATE_SPOT.
+pub fn is_interruptible(task: &Task) -> bool {
+    task.spec.as_ref().is_some_and(|spec| spec.capacity_provider_name() == SPOT)
+}
+
+/// The hours of an instance, if it has some that can be read.
+pub fn hours(instance: &ContainerInstance) -> Option<Hours> {
+    instance.attribute(HOURS)?.parse().ok()
+}
+
+// === impl Interruption ===
+
+impl Interruption {
+    /// That of an instance, if there is one.
+    pub fn of(instance: &ContainerInstance) -> Option<Self> {
+        let value = instance.custom_attributes.value(INTERRUPTED)?;
+        let (seconds, by_hours) = match value.strip_suffix(BY_HOURS) {
+            Some(seconds) => (seconds, true),
+            None => (value, false),
+        };
+        let seconds: i64 = seconds.parse().ok()?;
+        Some(Self { since: Timestamp::from_unix_ms(seconds.saturating_mul(1000)), by_hours })
+    }
+
+    /// What it is for its instance.
+    pub fn attributes(self) -> Attributes {
+        let suffix = if self.by_hours { BY_HOURS } else { "" };
+        let value = format!("{}{suffix}", self.since.unix_ms().div_euclid(1000));
+        Attributes::from_iter([(INTERRUPTED, Some(value.as_str()))])
+    }
+}
+
+// === impl Hours ===
+
+impl Hours {
+    /// Whether there is room at this time.
+    pub fn are_now(self, now: Timestamp) -> bool {
+        let minute = now.unix_ms().div_euclid(MINUTE_MS);
+        (minute - self.from).rem_euclid(DAY) < (self.until - self.from).rem_euclid(DAY)
+    }
+
+    /// When they begin or end next.
+    pub fn next_change(self, now: Timestamp) -> Timestamp {
+        let minute = now.unix_ms().div_euclid(MINUTE_MS);
+        let after = |at: i64| (at - minute - 1).rem_euclid(DAY) + 1;
+        Timestamp::from_unix_ms((minute + after(self.from).min(after(self.until))) * MINUTE_MS)
+    }
+}
+
+impl FromStr for Hours {
+    type Err = NoHours;
+
+    fn from_str(text: &str) -> Result<Self, NoHours> {
+        let (from, until) = text.split_once('-').ok_or(NoHours)?;
+        match (minute(from), minute(until)) {
+            (Some(from), Some(until)) if from != until => Ok(Self { from, until }),
+            _ => Err(NoHours),
+        }
+    }
+}
+
+/// The minute of the day that `HH:MM` is.
+fn minute(text: &str) -> Option<i64> {
+    let (hour, minute) = text.split_once(':')?;
+    let number = |part: &str, below: i64| -> Option<i64> {
+        let is_one = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
+        part.parse().ok().filter(|number| is_one && *number < below)
+    };
+    Some(number(hour, 24)? * 60 + number(minute, 60)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+
+    fn at(hour: i64, minute: i64) -> Timestamp {
+        Timestamp::from_unix_ms(((9 * 24 + hour) * 60 + minute) * MINUTE_MS)
+    }
+
+    #[test]
+    fn hours_are_two_times_of_a_day() {
+        for text in
+            ["", "20:00", "20:00-", "20:00-20:00", "24:00-06:00", "8:00-9:00", "20:00-06:60", "+8:00-09:00"]
+        {
+            assert_eq!(text.parse::<Hours>(), Err(NoHours), "{text}");
+        }
+        assert_eq!("20:00-06:30".parse(), Ok(Hours { from: 1200, until: 390 }));
+    }
+
+    #[test]
+    fn hours_begin_and_end_every_day() {
+        let night: Hours = "20:00-06:00".parse().unwrap();
+        let rows = [
+            (at(5, 59), true, at(6, 0)),
+            (at(6, 0), false, at(20, 0)),
+            (at(19, 59), false, at(20, 0)),
+            (at(20, 0), true, at(24 + 6, 0)),
+        ];
+        for (now, are_now, next) in rows {
+            assert_eq!((night.are_now(now), night.next_change(now)), (are_now, next), "{now:?}");
+        }
+        assert!("06:00-20:00".parse::<Hours>().unwrap().are_now(at(12, 0)));
+    }
+
+    #[test]
+    fn an_interruption_is_read_as_it_was_written() {
+        let mut instance = fixture::instance(1, "here", 1024, 1024);
+        assert_eq!(Interruption::of(&instance), None);
+        for by_hours in [false, true] {
+            let interruption = Interruption { since: at(6, 0), by_hours };
+            instance.custom_attributes = interruption.attributes();
+            assert_eq!(Interruption::of(&instance), Some(interruption));
+        }
+    }
+}

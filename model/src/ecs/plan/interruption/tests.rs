@@ -1,0 +1,88 @@
+//! What becomes of tasks whose instance's owner wants it back.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as pb;
+
+use super::{HOURS, Interruption, NOTICE, plan};
+use crate::command::Command;
+use crate::core::id::{DeploymentId, InstanceId, TaskId};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::ecs::attribute::Attributes;
+use crate::ecs::capacity_provider::SPOT;
+use crate::ecs::task::{DesiredStatus, StopCode, Task};
+use crate::fixture::{Machine, definition, instance, service, service_task, task};
+
+fn on_spot(task: Task) -> Task {
+    let spec = pb::Task { capacity_provider_name: Some(SPOT.to_owned()), ..pb::Task::default() };
+    Task { spec: Some(Wire::new(spec)), ..task }
+}
+
+/// Instance 1 with tasks of FARGATE_SPOT, one of `web` (1) and one of nobody (2), and one that nobody may interrupt (3).
+fn machine() -> Machine {
+    let mut machine = Machine::new();
+    machine.register(instance(1, "a", 1000, 1000));
+    let web = definition("web", 1, 100, 100);
+    machine.define(&web);
+    let owner = service("web", 1, &web.key);
+    machine.create(&owner);
+    machine.start(vec![on_spot(service_task(1, 1, &web, &owner, DeploymentId::new(1)))]);
+    machine.start(vec![on_spot(task(2, 1, &web, "g")), task(3, 1, &web, "g")]);
+    for id in [1, 2, 3] {
+        machine.run(TaskId::new(id));
+    }
+    machine
+}
+
+fn wanted(machine: &Machine) -> Vec<u128> {
+    let tasks = machine.state.tasks().filter(|task| task.desired == DesiredStatus::Running);
+    tasks.map(|task| task.id.number()).collect()
+}
+
+/// Does what is planned, and says when to look again.
+fn carry_out(machine: &mut Machine) -> Option<Timestamp> {
+    let planned = plan(&machine.state, machine.now);
+    for command in planned.commands {
+        machine.must(command);
+    }
+    planned.next_wake
+}
+
+#[test]
+fn a_service_has_its_notice_and_nobody_else_is_touched() {
+    let mut machine = machine();
+    assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![1, 2, 3]));
+    let interruption = Interruption { since: machine.now, by_hours: false };
+    machine.must(Command::PutAttributes(vec![(InstanceId::new(1), interruption.attributes())]));
+    // Its containers have thirty seconds to end.
+    let last = Interruption::of(machine.state.instance(InstanceId::new(1)).unwrap()).unwrap().since;
+    let last = last.plus(NOTICE - Duration::from_secs(30));
+    assert_eq!((carry_out(&mut machine), wanted(&machine)), (Some(last), vec![1, 3]));
+    machine.now = last;
+    assert_eq!((carry_out(&mut machine), wanted(&machine)), (None, vec![3]));
+    let stop = machine.state.task(TaskId::new(1)).and_then(|task| task.stop.clone()).unwrap();
+    assert_eq!((stop.code, &*stop.reason), (StopCode::SpotInterruption, "Your Spot Task was interrupted."));
+}
+
+#[test]
+fn hours_interrupt_and_end_what_they_began() {
+    let mut machine = machine();
+    let at = |hour: i64| Timestamp::from_unix_ms((20_000 * 24 + hour) * 3_600_000);
+    let id = InstanceId::new(1);
+    let interruption = |machine: &Machine| Interruption::of(machine.state.instance(id).unwrap());
+    machine.now = at(5);
+    let night = Attributes::from_iter([(HOURS, Some("20:00-06:00"))]);
+    machine.must(Command::PutAttributes(vec![(id, night)]));
+    assert_eq!((carry_out(&mut machine), interruption(&machine)), (Some(at(6)), None));
+    machine.now = at(6);
+    assert_eq!(carry_out(&mut machine), Some(at(20)));
+    assert_eq!(interruption(&machine), Some(Interruption { since: at(6), by_hours: true }));
+    machine.now = at(20);
+    carry_out(&mut machine);
+    assert_eq!(interruption(&machine), None);
+    let by_hand = Interruption { since: at(20), by_hours: false };
+    machine.must(Command::PutAttributes(vec![(id, by_hand.attributes())]));
+    carry_out(&mut machine);
+    assert_eq!(interruption(&machine), Some(by_hand), "who began it by hand ends it by hand");
+}

@@ -1,0 +1,170 @@
+//! Images that a deployment is about to need, and the hosts that are to have them before its tasks arrive.
+//!
+//! A hint and no more: a host that does not hear of it, or cannot pull, pulls when the task comes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::core::id::InstanceId;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::service::{Rollout, Service};
+use crate::ecs::task::Task;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::view::fargate;
+use crate::ecs::view::fit::Conditions;
+use crate::state::State;
+
+/// Hosts that fetch for each task that is wanted.
+const HOSTS_PER_TASK: usize = 3;
+
+/// What hosts are to fetch for a deployment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prefetch {
+    /// References, each once. Those that take credentials of their own are left out.
+    pub images: Vec<String>,
+    /// The hosts.
+    pub instances: Vec<InstanceId>,
+}
+
+/// What the deployment of a service that is under way is to have fetched; none when none is under way, or when all of its
+/// tasks are placed: whoever has a task pulls anyway.
+///
+/// Every host that may get one of the tasks to come fetches, but no more than a few for each: in a large fleet those where
+/// the service runs already come first.
+pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
+    let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
+    let is_placed = |task: &&Arc<Task>| task.deployment() == Some(primary.id) && !task.is_stopped();
+    let placed: BTreeSet<_> =
+        view.tasks_of(&service.key).filter(is_placed).map(|task| task.instance).collect();
+    let desired = usize::try_from(service.desired_count).unwrap_or(usize::MAX);
+    let to_come = desired.saturating_sub(view.tasks_of(&service.key).filter(is_placed).count());
+    let most = if service.is_daemon() { usize::MAX } else { to_come.saturating_mul(HOSTS_PER_TASK) };
+    if most == 0 {
+        return None;
+    }
+    let definition = view.task_definition(&primary.task_definition)?;
+    let conditions = Conditions::new(&definition.facts, &service.placement.constraints);
+    let may_run = |id: &InstanceId| {
+        view.instance(*id).is_some_and(|instance| {
+            instance.status == InstanceStatus::Active
+                && instance.has_agent()
+                && conditions.match_instance(view, instance)
+        })
+    };
+    let running = view.tasks_of(&service.key).map(|task| task.instance);
+    let everywhere = fargate::hosts_of(view, service).map(|instance| instance.id);
+    let mut seen = placed;
+    let instances =
+        running.chain(everywhere).filter(|id| seen.insert(*id) && may_run(id)).take(most).collect();
+    Some(Prefetch { images: images(definition), instances })
+}
+
+/// References of images, each once.
+fn images(definition: &TaskDefinition) -> Vec<String> {
+    let mut images: Vec<String> = Vec::new();
+    for container in &definition.definition.container_definitions {
+        let policy = container.docker_options.as_ref().map(|options| options.pull_policy());
+        if container.repository_credentials.is_none()
+            && policy != Some(berth_proto::ecs::v1::DockerPullPolicy::Never)
+            && !images.iter().any(|known| known == container.image())
+        {
+            images.push(container.image().to_owned());
+        }
+    }
+    images
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::ecs::v1 as pb;
+
+    use super::*;
+    use crate::command::Command;
+    use crate::core::id::DeploymentId;
+    use crate::ecs::command::StartTasks;
+    use crate::fixture::{self, Machine};
+
+    fn machine(hosts: u128, desired: u32) -> Machine {
+        let mut machine = Machine::new();
+        machine.must(Command::CreateCluster(fixture::cluster()));
+        for number in 1..=hosts {
+            machine.must(Command::RegisterInstance(Box::new(fixture::instance(number, "a", 1_024, 1_024))));
+        }
+        let mut definition = fixture::definition("web", 1, 100, 100);
+        let container =
+            |image: &str| pb::ContainerDefinition { image: Some(image.into()), ..Default::default() };
+        let credentials = pb::RepositoryCredentials { credentials_parameter: Some("secret".into()) };
+        let private =
+            pb::ContainerDefinition { repository_credentials: Some(credentials), ..container("private:1") };
+        definition.definition = crate::core::wire::Wire::new(pb::TaskDefinition {
+            container_definitions: vec![container("app:1"), container("app:1"), private],
+            ..Default::default()
+        });
+        let service = fixture::service("one", desired, &definition.key);
+        machine.must(Command::RegisterTaskDefinition(Box::new(definition)));
+        machine.must(Command::CreateService(Box::new(service)));
+        machine
+    }
+
+    fn fetched(machine: &Machine) -> Option<Prefetch> {
+        prefetch(&machine.state, machine.state.service(&fixture::service_key("one")).unwrap())
+    }
+
+    #[test]
+    fn a_deployment_fetches_on_a_few_hosts_for_each_task() {
+        let machine = machine(8, 2);
+        let found = fetched(&machine).expect("it is under way");
+        assert_eq!(found.instances.len(), 2 * HOSTS_PER_TASK);
+        assert_eq!(found.images, ["app:1"]);
+    }
+
+    #[test]
+    fn hosts_that_run_the_service_come_first_and_those_that_cannot_take_it_never() {
+        let mut machine = machine(9, 1);
+        let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
+        let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
+        let before = DeploymentId::new(77);
+        let task = fixture::service_task(7, 9, &definition, &service, before);
+        machine.must(Command::StartTasks(started(&service, task)));
+        machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
+        let found = fetched(&machine).expect("it is under way");
+        assert_eq!(found.instances, [9, 2, 3].map(InstanceId::new));
+    }
+
+    #[test]
+    fn hosts_that_have_a_task_of_the_deployment_are_left_alone() {
+        let mut machine = machine(9, 2);
+        let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
+        let definition = machine.state.task_definition(&service.task_definition).unwrap().clone();
+        let mut place = |number: u128, host: u128| {
+            let task = fixture::service_task(number, host, &definition, &service, service.deployments[0].id);
+            machine.must(Command::StartTasks(started(&service, task)));
+            fetched(&machine).map(|found| found.instances)
+        };
+        assert_eq!(place(1, 2), Some([1, 3, 4].map(InstanceId::new).to_vec()), "one is to come");
+        assert_eq!(place(2, 1), None, "all are placed");
+    }
+
+    fn started(service: &Service, task: Task) -> StartTasks {
+        StartTasks { service: Some((service.key.clone(), service.generation)), tasks: vec![task] }
+    }
+
+    #[test]
+    fn nothing_is_fetched_once_a_deployment_is_over() {
+        let mut machine = machine(1, 0);
+        let service = machine.state.service(&fixture::service_key("one")).unwrap().clone();
+        let advance = crate::ecs::command::AdvanceService {
+            key: service.key.clone(),
+            generation: service.generation,
+            rollouts: vec![(service.deployments[0].id, Rollout::Completed, String::new())],
+            ended: Vec::new(),
+            steady: false,
+            retire: false,
+            events: Vec::new(),
+            desired_count: None,
+            steps: Vec::new(),
+        };
+        machine.must(Command::AdvanceService(advance));
+        assert_eq!(fetched(&machine), None);
+    }
+}

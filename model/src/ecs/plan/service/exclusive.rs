@@ -1,0 +1,131 @@
+//! Services whose tasks must not overlap with their replacements: writers of persistent volumes, and `atMostOne`.
+//!
+//! Their deployment percentages do not apply. Old tasks stop first, and nothing starts until they are observed to have
+//! stopped or their host's lease has expired.
+
+use super::census::{Census, Part, Present};
+use super::start::Placed;
+use super::{Round, events, push_stops};
+use crate::ecs::lease;
+use crate::ecs::placement::refusal::Reason;
+use crate::ecs::resource::fits;
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::ecs::task_definition::Facts;
+use crate::ecs::view::fargate;
+use crate::volume;
+use crate::volume::obstacle::Obstacle;
+
+const LOST_REASON: &str = "The container instance was lost, and the service runs at most one task.";
+
+// === impl Round ===
+
+impl<'a> Round<'a, '_> {
+    /// Stops the tasks that must exit before others start. Returns whether any of them may still be running.
+    pub(super) fn awaits_predecessors(&mut self, census: &Census<'a>, texts: &mut Vec<String>) -> bool {
+        let (view, service) = (self.view, self.service);
+        let Some(definition) = view.task_definition(&self.primary.task_definition) else { return false };
+        let writes = volume::view::claims(view, Some(service), &definition.facts)
+            .iter()
+            .any(|claim| claim.is_writable);
+        if !writes && !service.settings.at_most_one {
+            return false;
+        }
+        let mut is_waiting = false;
+        let leaving = census.not_staying();
+        for task in view.tasks_of(&service.key).filter(|task| !task.is_stopped()) {
+            is_waiting |= if view.is_reachable(task) {
+                task.desired == DesiredStatus::Stopped
+                    || task.deployment() != Some(self.primary.id)
+                    || leaving.contains(&task.id)
+            } else {
+                self.awaits_lost(task, texts)
+            };
+        }
+        if is_waiting {
+            self.stop_predecessors(census, &definition.facts, texts);
+        }
+        is_waiting
+    }
+
+    /// Whether a task on a lost instance still blocks its replacement. Without `atMostOne` its volume decides that.
+    fn awaits_lost(&mut self, task: &Task, texts: &mut Vec<String>) -> bool {
+        let service = self.service;
+        if !service.settings.at_most_one {
+            return false;
+        }
+        let (name, id, host) = (&service.key.name, task.id, task.instance);
+        if !task.scheduling.is_fenced {
+            texts.push(format!(
+                "(service {name}) is waiting for lost (container-instance {host}) to return or be deregistered: (task {id}) \
+                 started before atMostOne was set."
+            ));
+            return true;
+        }
+        let Some(stop) = &task.stop else {
+            push_stops(&mut self.plan, service, &[id], LOST_REASON);
+            return true;
+        };
+        let lost_at = self.view.instance(host).map_or(stop.at, |instance| instance.connected_at);
+        let fenced_at = stop.at.max(lost_at).plus(lease::FENCED_AFTER);
+        if self.now >= fenced_at {
+            return false;
+        }
+        self.plan.wake_at(fenced_at);
+        texts.push(format!(
+            "(service {name}) is waiting for the lease of lost (container-instance {host}) to expire before it replaces (task {id})."
+        ));
+        true
+    }
+
+    fn stop_predecessors(&mut self, census: &Census<'a>, facts: &Facts, texts: &mut Vec<String>) {
+        let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
+        let is_outgoing =
+            |present: &&Present<'_>| present.part != Part::Current && !self.is_protected(present);
+        let mut outgoing: Vec<&Present<'_>> = census.present.iter().filter(is_outgoing).collect();
+        let surplus = census.present.len().saturating_sub(desired);
+        // A running task is better than none, so it stays while its replacement has nowhere to go.
+        if outgoing.len() > surplus && !self.can_replace(census, facts, texts) {
+            outgoing.truncate(surplus);
+        }
+        let (mut replaced, mut unhealthy) = (census.orphans.clone(), Vec::new());
+        for present in outgoing {
+            if present.part == Part::Unhealthy { &mut unhealthy } else { &mut replaced }
+                .push(present.task.id);
+        }
+        push_stops(&mut self.plan, self.service, &replaced, &events::scaling_reason(self.primary.id));
+        push_stops(&mut self.plan, self.service, &unhealthy, events::UNHEALTHY_REASON);
+    }
+
+    /// Whether some instance can take a new task once the old ones have exited. Records the reason if none can.
+    fn can_replace(&mut self, census: &Census<'a>, facts: &Facts, texts: &mut Vec<String>) -> bool {
+        let (view, needs, leaving) = (self.view, facts.requirements(), census.not_staying());
+        let rules = fargate::placement_of(self.service, view);
+        let refusals = self.placer(&rules, facts, &leaving).answers(&needs);
+        let is_possible = refusals.iter().any(|refusal| {
+            let is_temporary = |reason: &Reason| {
+                matches!(
+                    reason,
+                    Reason::Short(_)
+                        | Reason::Full(_)
+                        | Reason::DistinctInstance
+                        | Reason::Volume(_, Obstacle::Writer(_))
+                )
+            };
+            let instance =
+                view.instance(refusal.instance).filter(|_| refusal.reasons.iter().all(is_temporary));
+            instance.is_some_and(|instance| {
+                let mut held = instance.held.clone();
+                view.tasks_on(instance.id)
+                    .filter(|task| leaving.contains(&task.id))
+                    .for_each(|task| held.subtract(&task.held));
+                fits(&needs, &instance.capacity, &held).is_ok()
+            })
+        });
+        if !is_possible {
+            let placed =
+                Placed { tasks: Vec::new(), unplaced: self.service.desired_count, refusals: Some(refusals) };
+            self.record_refusals(&placed, texts);
+        }
+        is_possible
+    }
+}

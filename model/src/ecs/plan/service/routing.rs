@@ -1,0 +1,141 @@
+//! Keeps listener rules pointed at the target group that has the tasks of a service.
+//!
+//! A service with two target groups runs in one of them at a time. Every rule that forwards to either follows it, whether
+//! or not the service names the rule. Target groups that also have other targets are the exception: there, only the named
+//! rules move, and only during a deployment.
+
+use berth_proto::ecs::v1 as pb;
+
+use super::census::Census;
+use super::health::Fitness;
+use super::{Round, advance};
+use crate::ecs::command::AdvanceService;
+use crate::ecs::service::shifting::ALL;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::elbv2::view::weight::{self, Weights};
+
+/// A load balancer of a service that has two target groups.
+pub(super) struct Pair<'a> {
+    pub(super) groups: [&'a str; 2],
+    pub(super) production: &'a str,
+    pub(super) test: Option<&'a str>,
+}
+
+pub(super) fn pair(given: &pb::LoadBalancer) -> Option<Pair<'_>> {
+    let advanced = given.advanced_configuration.as_ref()?;
+    Some(Pair {
+        groups: [given.target_group_arn(), advanced.alternate_target_group_arn()],
+        production: advanced.production_listener_rule(),
+        test: advanced.test_listener_rule.as_deref().filter(|arn| !arn.is_empty()),
+    })
+}
+
+pub(super) fn is_wanted(task: &Task) -> bool {
+    task.desired == DesiredStatus::Running && !task.is_stopped()
+}
+
+// === impl Round ===
+
+impl Round<'_, '_> {
+    /// Moves rules to the tasks, unless a deployment is shifting traffic. True if it planned a change.
+    pub(super) fn reroute(&mut self, census: &Census<'_>) -> bool {
+        let service = self.service;
+        // A round without records plans one deployment alone, and does not see the tasks of the others.
+        if self.keeps_old() || service.records.deployments.is_empty() {
+            return false;
+        }
+        let mut current = service.spec.load_balancers.clone();
+        if service.settings.shifting.is_some() {
+            service.restore_pairs(&mut current);
+        }
+        let revisions = service.deployments.iter().filter_map(|one| service.records.revisions.get(&one.id));
+        let deployed = revisions.flat_map(|revision| &revision.spec.load_balancers);
+        for pair in current.iter().chain(deployed).filter_map(pair) {
+            let Some(to) = self.destination(&pair, census) else { continue };
+            let mut weights = Weights::new(self.view);
+            let moved = self.route_all(&pair, to, &mut weights);
+            if moved == 0 || (self.record().is_none() && self.is_shared(&pair)) {
+                continue;
+            }
+            let (name, group) = (&service.key.name, pair.groups[to]);
+            let event = format!(
+                "(service {name}) moved {moved} listener rules to (target-group {group}), which has its tasks."
+            );
+            self.together(weights, AdvanceService { events: vec![event], ..advance(service) });
+            return true;
+        }
+        false
+    }
+
+    /// Which group should get all traffic now, if either should.
+    fn destination(&self, pair: &Pair<'_>, census: &Census<'_>) -> Option<usize> {
+        if self.primary.trouble.halted {
+            return self.occupied(pair);
+        }
+        let revision = self.service.records.revisions.get(&self.primary.id)?;
+        let own = only(pair.groups.map(|group| revision.balancers().any(|(_, own)| own == group)))?;
+        let present =
+            |at: usize| census.present.iter().filter(move |one| self.is_in(one.task, pair.groups[at]));
+        let healthy = |at| present(at).filter(|one| one.fitness == Fitness::Healthy).count();
+        // In a rolling deployment from one group to the other, traffic moves when half of the capacity has.
+        (present(1 - own).next().is_none() || healthy(own) >= healthy(1 - own).max(1)).then_some(own)
+    }
+
+    /// The one group of the two that has any targets, if they are all tasks of this service.
+    pub(super) fn only_occupied(&self, pair: &Pair<'_>) -> Option<usize> {
+        self.occupied(pair).filter(|_| !self.is_shared(pair))
+    }
+
+    fn occupied(&self, pair: &Pair<'_>) -> Option<usize> {
+        only(pair.groups.map(|group| {
+            let mut tasks = self.view.tasks_of(&self.service.key);
+            tasks.any(|task| is_wanted(task) && self.view.is_reachable(task) && self.is_in(task, group))
+        }))
+    }
+
+    fn is_in(&self, task: &Task, group: &str) -> bool {
+        self.service.balancers_of(task).any(|(_, own)| own == group)
+    }
+
+    /// Sends all traffic of the pair to one of its groups. Returns how many rules that changes.
+    pub(super) fn route_all(&self, pair: &Pair<'_>, to: usize, weights: &mut Weights<'_>) -> usize {
+        let share = [0, ALL][to];
+        let mut rules = weight::rules_to(self.view, pair.groups);
+        rules.retain(|(_, found)| *found != share);
+        let rules = self.movable(pair, rules);
+        for (arn, _) in &rules {
+            weights.set(arn, pair.groups, share);
+        }
+        rules.len()
+    }
+
+    /// The rules that follow the service, each with the share of the second group.
+    pub(super) fn rules(&self, pair: &Pair<'_>) -> Vec<(String, u32)> {
+        self.movable(pair, weight::rules_to(self.view, pair.groups))
+    }
+
+    fn movable(&self, pair: &Pair<'_>, mut rules: Vec<(String, u32)>) -> Vec<(String, u32)> {
+        if !rules.is_empty() && self.is_shared(pair) {
+            let named = || pair.test.into_iter().chain([pair.production]);
+            rules.retain(|(arn, _)| named().any(|named| weight::is_same_rule(self.view, named, arn)));
+        }
+        rules
+    }
+
+    /// Whether either group has targets that were registered by hand, or is used by another service.
+    fn is_shared(&self, pair: &Pair<'_>) -> bool {
+        let mut groups = pair.groups.iter().filter_map(|arn| self.view.elb().group(arn, self.view.scope()));
+        let shares = |other: &Service| {
+            other.key != self.service.key
+                && other.status == ServiceStatus::Active
+                && other.target_groups().any(|group| pair.groups.contains(&group))
+        };
+        groups.any(|group| !group.targets.is_empty()) || self.view.services().any(|other| shares(other))
+    }
+}
+
+/// The index of the only one that is true.
+fn only([first, second]: [bool; 2]) -> Option<usize> {
+    (first != second).then_some(usize::from(second))
+}

@@ -1,0 +1,112 @@
+//! Alarms that end a deployment, and those that ring already when it begins.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::World;
+use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
+use crate::cloudwatch::metric::{Metric, Statistic};
+use crate::cloudwatch::{Alarm, Command as Change, Figures, Standing, Subject, Transition, Watch};
+use crate::command::Command;
+use crate::core::wire::Wire;
+use crate::ecs::service::rollout::ServiceDeploymentStatus;
+use crate::ecs::service::settings::{Alarms, DeploymentSettings};
+
+const ERRORS: &str = "errors";
+
+impl World {
+    /// Three tasks that run, and an alarm over two minutes that ends deployments.
+    fn with_alarm() -> Self {
+        let mut world = Self::new(3);
+        let (metric, statistic) = (Metric::new("Shop", ERRORS, []), Statistic::Sum);
+        let watch = Watch {
+            of: Figures::Metric { metric, statistic, unit: String::new() },
+            period: Duration::from_secs(60),
+            need: Need { breaching: 2, of: 2 },
+            threshold: 1.0,
+            comparison: Comparison::Above,
+            missing: Missing::Missing,
+        };
+        world.change(Change::PutAlarm(Box::new(Alarm {
+            name: ERRORS.to_owned(),
+            spec: Wire::default(),
+            subject: Subject::Figures(watch),
+            is_enabled: true,
+            updated_at: world.machine.now,
+            tags: BTreeMap::new(),
+            generation: 1,
+            standing: Standing::default(),
+            suppressor: None,
+        })));
+        let alarms = Some(Alarms { names: vec![ERRORS.to_owned()], rollback: true });
+        world.update(|update| update.settings = Some(DeploymentSettings { alarms, ..Default::default() }));
+        world.come_to_rest();
+        world
+    }
+
+    /// Lets so many seconds go by.
+    fn go_on(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.settle();
+            self.obey();
+            self.wait(Duration::from_secs(1));
+        }
+        self.settle();
+    }
+
+    fn change(&mut self, change: Change) {
+        self.machine.must(Command::Cloudwatch(Box::new(change)));
+    }
+
+    fn ring(&mut self, state: AlarmState) {
+        let standing = Standing { state, since: Some(self.machine.now), ..Standing::default() };
+        let transition = Transition { alarm: ERRORS.to_owned(), generation: 1, standing };
+        self.change(Change::SetStates(vec![transition]));
+    }
+
+    fn has_said(&self, text: &str) -> bool {
+        self.service().events.iter().any(|event| event.message.contains(text))
+    }
+}
+
+#[test]
+fn an_alarm_takes_a_deployment_back_also_once_all_its_tasks_run() {
+    let mut world = World::with_alarm();
+    world.ring(AlarmState::Ok);
+    world.go_on(1);
+    let new = world.deploy(|_| {});
+    world.go_on(60);
+    assert_eq!(world.of(new).len(), 3);
+    assert_eq!(world.record().status, ServiceDeploymentStatus::InProgress, "its alarm needs two minutes");
+    world.ring(AlarmState::Alarm);
+    world.go_on(60);
+    assert!(world.has_said("deployment failed: alarm detected: errors is in the state ALARM."));
+    assert_eq!(world.record().status, ServiceDeploymentStatus::RollbackSuccessful);
+    assert_eq!(world.of(new).len(), 0);
+}
+
+#[test]
+fn a_deployment_without_alarm_is_done_once_that_could_have_rung() {
+    let mut world = World::with_alarm();
+    world.ring(AlarmState::Ok);
+    world.go_on(1);
+    world.deploy(|_| {});
+    world.go_on(200);
+    assert_eq!(world.record().status, ServiceDeploymentStatus::Successful);
+}
+
+#[test]
+fn what_may_be_the_remedy_is_not_taken_back_and_the_service_says_so() {
+    let mut world = World::with_alarm();
+    world.ring(AlarmState::Alarm);
+    world.go_on(1);
+    world.deploy(|_| {});
+    world.go_on(3);
+    // Well for a moment, and not any more: it is ignored for the whole of it.
+    world.ring(AlarmState::Ok);
+    world.go_on(1);
+    world.ring(AlarmState::Alarm);
+    world.go_on(60);
+    assert_eq!(world.record().status, ServiceDeploymentStatus::Successful);
+    assert!(world.has_said("ignores its alarms: errors was in the state ALARM when it began."));
+}

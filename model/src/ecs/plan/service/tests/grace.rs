@@ -1,0 +1,33 @@
+//! The health check grace period and the circuit breaker.
+
+use std::time::Duration;
+
+use super::World;
+use crate::core::wire::Wire;
+use crate::ecs::service::rollout::ServiceDeploymentStatus;
+use crate::ecs::task::Health;
+
+#[test]
+fn tasks_that_are_unhealthy_after_a_long_grace_period_trip_the_breaker() {
+    let mut world = World::with_breaker(1, true);
+    let mut spec = world.service().spec.to_owned_message();
+    spec.health_check_grace_period_seconds = Some(120);
+    world.update(|update| update.spec = Some(Wire::new(spec)));
+    let bad = world.deploy(|_| {});
+    for step in 0..60 {
+        for command in world.plan().commands {
+            assert!(command.at_level(11).level() <= 11, "older controllers can apply it");
+        }
+        world.settle();
+        world.obey();
+        for task in world.of(bad) {
+            world.machine.observe(task, |observed| observed.health = Health::Unhealthy);
+        }
+        assert!(step >= 12 || world.record().failures == 0, "nothing fails within the grace period");
+        world.wait(Duration::from_secs(10));
+    }
+    assert_eq!(
+        (world.record().status, world.record().failures),
+        (ServiceDeploymentStatus::RollbackSuccessful, 3)
+    );
+}

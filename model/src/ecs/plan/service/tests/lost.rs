@@ -1,0 +1,149 @@
+//! Lost instances: their tasks are absent, not over.
+
+use std::time::Duration;
+
+use super::World;
+use crate::command::Command;
+use crate::core::id::InstanceId;
+use crate::ecs::command::StartTasks;
+use crate::ecs::task::DesiredStatus;
+use crate::ecs::view::task_count::{self, Tally};
+use crate::fixture::{definition, task};
+
+impl World {
+    /// How many tasks the service is shown to have: running, pending and lost. Its cluster has no others.
+    pub(super) fn shown(&self) -> (u32, u32, u32) {
+        let state = &self.machine.state;
+        let service: Tally = task_count::of_service(state, self.service()).into_values().sum();
+        assert_eq!(service, task_count::of_instances(state, state.instances()));
+        (service.running, service.pending, service.lost)
+    }
+
+    /// Time goes by: whatever happens after this is not at the same moment.
+    pub(super) fn lose(&mut self, instance: u128) {
+        self.wait(Duration::from_secs(1));
+        self.set_connected(instance, false);
+    }
+}
+
+#[test]
+fn tasks_on_a_lost_instance_are_replaced_and_left_alone() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    world.set_connected(1, false);
+    world.settle();
+    assert_eq!(world.wanted().len(), 7);
+    assert_eq!(world.wanted_on(1), 1);
+    assert!(world.stopping().is_empty());
+    world.come_to_rest();
+    assert!(world.service().steady, "steady without the lost one");
+}
+
+#[test]
+fn what_is_too_many_is_stopped_once_the_returned_had_time_to_report() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    world.set_connected(1, false);
+    world.come_to_rest();
+    world.set_connected(1, true);
+    let plan = world.settle();
+    assert_eq!(world.wanted().len(), 7, "nobody knows yet what became of it");
+    assert_eq!(plan.next_wake, Some(world.machine.now.plus(world.policy.healthy_after)));
+    world.wait(world.policy.healthy_after);
+    world.settle();
+    assert_eq!(world.wanted().len(), 6);
+    world.come_to_rest();
+    assert!(world.service().steady);
+}
+
+#[test]
+fn a_returned_task_that_is_dead_costs_no_living_one() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    world.set_connected(1, false);
+    world.come_to_rest();
+    world.set_connected(1, true);
+    world.settle();
+    let dead = world.wanted().iter().find(|task| task.instance == InstanceId::new(1)).expect("it is").id;
+    world.machine.end(dead);
+    world.wait(world.policy.healthy_after);
+    world.settle();
+    assert_eq!(world.wanted().len(), 6);
+    assert!(world.stopping().is_empty());
+}
+
+#[test]
+fn lost_tasks_of_a_deployment_are_kept_while_it_lives_and_stopped_after_it() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    let on_lost = world.wanted().iter().find(|task| task.instance == InstanceId::new(1)).expect("it is").id;
+    world.set_connected(1, false);
+    world.deploy(|_| {});
+    world.settle();
+    assert_eq!(world.task(on_lost).desired, DesiredStatus::Running);
+    world.come_to_rest();
+    assert_eq!(world.service().deployments.len(), 1, "a lost task does not hold up the deployment");
+    assert_eq!(world.task(on_lost).desired, DesiredStatus::Stopped, "its deployment is over");
+    assert!(world.service().steady);
+}
+
+#[test]
+fn a_lost_task_counts_until_it_has_a_successor_and_again_when_it_is_back() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    assert_eq!(world.shown(), (6, 0, 0));
+    world.lose(1);
+    assert_eq!(world.shown(), (6, 0, 1), "nothing has its place yet");
+    world.settle();
+    assert_eq!(world.shown(), (5, 1, 1));
+    world.come_to_rest();
+    assert_eq!(world.shown(), (6, 0, 1), "as many as are wanted");
+    world.set_connected(1, true);
+    assert_eq!(world.shown(), (7, 0, 0), "all are known to run");
+    world.come_to_rest();
+    assert_eq!(world.shown(), (6, 0, 0));
+}
+
+#[test]
+fn lost_tasks_without_a_place_for_successors_go_on_counting() {
+    let mut world = World::new(60);
+    world.come_to_rest();
+    world.lose(1);
+    world.settle();
+    assert_eq!(world.shown(), (60, 0, 10), "the other instances are full");
+    world.scale(55);
+    world.settle();
+    assert_eq!(world.shown(), (55, 0, 10), "fifty are there, five are missing");
+    world.lose(2);
+    world.scale(40);
+    world.come_to_rest();
+    assert_eq!(world.shown(), (40, 0, 20), "none is missing");
+}
+
+#[test]
+fn a_lost_task_that_has_a_successor_does_not_stand_in_for_one_that_crashes() {
+    let mut world = World::new(6);
+    world.come_to_rest();
+    world.lose(1);
+    world.come_to_rest();
+    let crashed = world.wanted().iter().find(|task| task.instance != InstanceId::new(1)).expect("it is").id;
+    world.machine.end(crashed);
+    assert_eq!(world.shown(), (5, 0, 1));
+    // The next host takes a successor with it, or not: one place each is vacant, for a moment.
+    world.come_to_rest();
+    world.lose(2);
+    assert_eq!(world.shown().0, 6);
+    world.come_to_rest();
+    assert_eq!(world.shown().0, 6);
+}
+
+#[test]
+fn a_lost_task_that_no_service_wants_goes_on_counting() {
+    let mut world = World::new(0);
+    let alone = task(99, 1, &definition("web", 1, 100, 100), "family:web");
+    world.machine.must(Command::StartTasks(StartTasks { service: None, tasks: vec![alone.clone()] }));
+    world.machine.run(alone.id);
+    world.lose(1);
+    let state = &world.machine.state;
+    assert_eq!(task_count::of_instances(state, state.instances()), Tally { running: 1, pending: 0, lost: 1 });
+}

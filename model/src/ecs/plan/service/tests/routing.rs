@@ -1,0 +1,309 @@
+//! Listener rules follow the tasks through strategy changes, rollbacks and edits.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::elb::v2 as pb;
+use proptest::prelude::*;
+
+use super::World;
+use crate::command::Command;
+use crate::core::id::Ids;
+use crate::core::wire::Wire;
+use crate::ecs::command::StopServiceDeployment;
+use crate::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
+use crate::ecs::service::settings::DeploymentSettings;
+use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::ecs::validate::{service, service_deployment};
+use crate::elbv2::{self, Listener, Rule, Standing, Target, TargetGroup};
+use crate::validate::Admission;
+
+const PAUSE: Duration = Duration::from_secs(4);
+const CANARY: Steps = Steps::Canary { share: 300, pause: PAUSE };
+/// Enough for any deployment of these tests.
+const SETTLE_SECONDS: u32 = 30;
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    /// A deployment with both target groups; `None` is ROLLING.
+    Deploy(Option<Steps>),
+    /// A rolling deployment with only this target group.
+    Single(usize),
+    Stop(StopKind),
+    RollBack,
+    /// Sets the default rule of a listener, which is created if necessary: weights of blue, green and an unrelated group.
+    Listen(u16, [i32; 3]),
+    /// The same for a rule of the first listener.
+    Rule(u32, [i32; 3]),
+    DeleteListener(u16),
+    Crash,
+    Scale(u32),
+}
+
+impl World {
+    /// A rolling service in the blue group, to which two listeners forward.
+    fn exposed() -> Self {
+        let mut world = Self::balanced(Steps::AtOnce);
+        let group = TargetGroup { name: "unrelated".to_owned(), id: 3, ..TargetGroup::default() };
+        world.machine.must(Command::Elb(elbv2::Command::CreateGroup(Box::new(group))));
+        world.act(Action::Single(0));
+        world.serve(SETTLE_SECONDS);
+        world
+    }
+
+    fn admission(&mut self) -> Admission {
+        Admission {
+            now: self.machine.now,
+            ids: Ids::from_seed(self.ids.number()),
+            principal: String::new(),
+            traceparent: None,
+            pool: Default::default(),
+            domain: String::new(),
+            has_issuer: false,
+        }
+    }
+
+    fn act(&mut self, action: Action) {
+        match action {
+            Action::Deploy(steps) => {
+                let advanced = ecs::AdvancedConfiguration {
+                    alternate_target_group_arn: Some(self.groups()[1].clone()),
+                    production_listener_rule: Some(self.rule(0)),
+                    ..Default::default()
+                };
+                self.deploy_behind(0, Some(advanced), steps);
+            }
+            Action::Single(group) => self.deploy_behind(group, None, None),
+            Action::Stop(kind) => {
+                let (key, id) = (self.service().key.clone(), self.record().id);
+                self.machine.must(Command::StopServiceDeployment(StopServiceDeployment { key, id, kind }));
+            }
+            Action::RollBack => {
+                let (mut admission, cluster) = (self.admission(), self.service().key.cluster.to_string());
+                let accepted = service_deployment::roll_back(
+                    Some(&cluster),
+                    Some("web"),
+                    None,
+                    &self.machine.state,
+                    &mut admission,
+                );
+                self.machine.must(accepted.expect("there is an earlier revision").1);
+            }
+            Action::Listen(id, weights) => {
+                let default_actions = self.forward(weights);
+                let spec = Wire::new(pb::Listener { default_actions, ..Default::default() });
+                self.edit(|listeners| match listeners.iter_mut().find(|one| one.id == u64::from(id)) {
+                    Some(listener) => listener.spec = spec,
+                    None => listeners.push(Listener { id: id.into(), port: id, spec, ..Listener::default() }),
+                });
+            }
+            Action::Rule(priority, weights) => {
+                let spec = Wire::new(pb::Rule { actions: self.forward(weights), ..Default::default() });
+                let rule = Rule { id: 100 + u64::from(priority), spec, settings: Default::default() };
+                self.edit(|listeners| drop(listeners[0].rules.insert(priority, rule)));
+            }
+            Action::DeleteListener(id) => self.edit(|all| all.retain(|one| one.id != u64::from(id))),
+            Action::Crash => {
+                if let Some(task) = self.wanted().first().map(|task| task.id) {
+                    self.machine.end(task);
+                }
+            }
+            Action::Scale(count) => self.scale(count),
+        }
+    }
+
+    fn deploy_behind(
+        &mut self,
+        group: usize,
+        advanced_configuration: Option<ecs::AdvancedConfiguration>,
+        steps: Option<Steps>,
+    ) {
+        let target_group_arn = Some(self.groups()[group].clone());
+        let mut spec = self.service().spec.to_owned_message();
+        spec.load_balancers =
+            vec![ecs::LoadBalancer { target_group_arn, advanced_configuration, ..Default::default() }];
+        let shifting = steps.map(|steps| Shifting { steps, bake: PAUSE });
+        self.update(|update| {
+            update.spec = Some(Wire::new(spec));
+            update.settings = Some(DeploymentSettings { shifting, ..DeploymentSettings::default() });
+        });
+        self.deploy(|_| {});
+    }
+
+    fn forward(&self, weights: [i32; 3]) -> Vec<pb::Action> {
+        let state = &self.machine.state;
+        let named = state.elb().groups().zip(weights).filter(|(_, weight)| *weight > 0);
+        let tuples = named.map(|(group, weight)| pb::TargetGroupTuple {
+            target_group_arn: Some(group.arn(state.scope())),
+            weight: Some(weight),
+        });
+        let config = pb::ForwardConfig { target_groups: tuples.collect(), ..Default::default() };
+        vec![pb::Action { forward_config: Some(config), ..Default::default() }]
+    }
+
+    fn edit(&mut self, change: impl FnOnce(&mut Vec<Listener>)) {
+        let mut balancer = self.machine.state.elb().balancers().next().expect("created").clone();
+        balancer.generation += 1;
+        change(&mut balancer.listeners);
+        self.machine.must(Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))));
+    }
+
+    fn listeners(&self) -> &[Listener] {
+        &self.machine.state.elb().balancers().next().expect("created").listeners
+    }
+
+    /// The groups of the service that get traffic and have no healthy task.
+    fn empty_routes(&self) -> Vec<&str> {
+        let is_served = |group: &str| {
+            let healthy = self.wanted().into_iter().filter(|task| task.standing == Some(Standing::Healthy));
+            healthy.flat_map(|task| self.service().balancers_of(task)).any(|(_, own)| own == group)
+        };
+        let routes = self.listeners().iter().flat_map(Listener::actions).flat_map(elbv2::shares);
+        let used = routes.filter(|(group, weight)| *weight > 0 && !group.contains("unrelated"));
+        used.map(|(group, _)| group).filter(|group| !is_served(group)).collect()
+    }
+
+    /// Does something, and checks every second afterwards that no request would fail.
+    fn without_outage(&mut self, action: Action, seconds: u32) {
+        self.act(action);
+        for _ in 0..seconds {
+            self.serve(1);
+            assert!(self.empty_routes().is_empty(), "{action:?}: {:#?}", self.messages());
+        }
+    }
+
+    /// Whether a user can expect the action to keep the service reachable. Once the service has a single target group,
+    /// the other is not its own any more; and the first revision of the fixture has no load balancer at all.
+    fn allows(&self, action: Action) -> bool {
+        let service = self.service();
+        let owns = |at: usize| service.target_groups().any(|group| group == self.groups()[at]);
+        let is_assigned = self.record().stage != Stage::PreScaleUp || self.record().status.is_over();
+        match action {
+            Action::Listen(_, weights) | Action::Rule(_, weights) => {
+                (0..2).all(|at| weights[at] == 0 || owns(at))
+            }
+            Action::Single(group) => owns(group) && (group == 0 || is_assigned),
+            Action::RollBack => {
+                let earlier = service.records.predecessor(service.primary().expect("active").id);
+                let balancer = earlier.and_then(|revision| revision.spec.load_balancers.first());
+                balancer.is_some_and(|one| service.target_groups().any(|own| own == one.target_group_arn()))
+            }
+            Action::Deploy(_)
+            | Action::Stop(_)
+            | Action::DeleteListener(_)
+            | Action::Crash
+            | Action::Scale(_) => true,
+        }
+    }
+}
+
+#[test]
+fn rolling_back_the_first_canary_restores_every_listener_and_keeps_the_service_deployable() {
+    let mut world = World::exposed();
+    world.without_outage(Action::Deploy(Some(CANARY)), 3);
+    assert_eq!(world.shares(), [300, 300]);
+    world.act(Action::Stop(StopKind::RollBack));
+    world.step();
+    assert_eq!(world.shares(), [0, 0]);
+    world.serve(SETTLE_SECONDS);
+    let strategy = Some(ecs::DeploymentStrategy::Canary.into());
+    let request = ecs::UpdateServiceRequest {
+        cluster: Some(world.service().key.cluster.to_string()),
+        service: Some("web".to_owned()),
+        deployment_configuration: Some(ecs::DeploymentConfiguration { strategy, ..Default::default() }),
+        ..Default::default()
+    };
+    let mut admission = world.admission();
+    let (_, command) = service::update(&request, &world.machine.state, &mut admission).expect("accepted");
+    world.machine.must(command);
+    assert_eq!(world.service().target_groups().count(), 2);
+}
+
+#[test]
+fn going_back_to_a_single_target_group_causes_no_outage() {
+    for back in [Action::RollBack, Action::Single(0)] {
+        let mut world = World::exposed();
+        world.without_outage(Action::Deploy(Some(CANARY)), SETTLE_SECONDS);
+        assert_eq!(world.shares(), [1_000, 1_000]);
+        world.without_outage(back, SETTLE_SECONDS);
+        assert_eq!(world.shares(), [0, 0]);
+    }
+}
+
+#[test]
+fn a_rollback_is_carried_out_without_an_outage_at_every_stage() {
+    for seconds in 0..SETTLE_SECONDS {
+        let mut world = World::exposed();
+        world.without_outage(Action::Deploy(Some(CANARY)), seconds);
+        if world.record().status.is_over() {
+            break;
+        }
+        world.without_outage(Action::Stop(StopKind::RollBack), 5);
+        assert_eq!(world.record().status, ServiceDeploymentStatus::RollbackSuccessful, "{seconds} s");
+    }
+}
+
+#[test]
+fn an_unrelated_target_group_keeps_its_proportion() {
+    let mut world = World::exposed();
+    world.act(Action::Listen(3, [1, 0, 1]));
+    world.without_outage(Action::Deploy(Some(CANARY)), 3);
+    let weights = elbv2::shares(&world.listeners()[2].spec.default_actions).map(|(_, weight)| weight);
+    assert_eq!(weights.collect::<Vec<_>>(), [700, 299, 999]);
+}
+
+#[test]
+fn only_the_named_rule_leaves_a_target_group_that_has_other_targets() {
+    let mut world = World::exposed();
+    let mut blue = world.machine.state.elb().groups().next().expect("created").clone();
+    blue.generation += 1;
+    blue.targets.push(Target { id: "10.0.0.1".into(), port: 80, zone: "a".into() });
+    world.machine.must(Command::Elb(elbv2::Command::PutGroup(Box::new(blue))));
+    world.act(Action::Deploy(Some(Steps::AtOnce)));
+    world.serve(SETTLE_SECONDS);
+    assert_eq!(world.shares(), [1_000, 0]);
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    let strategies =
+        vec![None, Some(Steps::AtOnce), Some(CANARY), Some(Steps::Linear { share: 400, pause: PAUSE })];
+    let own = prop::sample::select(vec![[1, 0, 0], [0, 1, 0], [7, 3, 0]]);
+    let any = || [0..3, 0..3, 0..3];
+    prop_oneof![
+        6 => prop::sample::select(strategies).prop_map(Action::Deploy),
+        1 => (0..2_usize).prop_map(Action::Single),
+        3 => Just(Action::Stop(StopKind::RollBack)),
+        1 => Just(Action::Stop(StopKind::Abort)),
+        2 => Just(Action::RollBack),
+        1 => (1..3_u16, own).prop_map(|(id, weights)| Action::Listen(id, weights)),
+        2 => (3..5_u16, any()).prop_map(|(id, weights)| Action::Listen(id, weights)),
+        2 => (1..3_u32, any()).prop_map(|(priority, weights)| Action::Rule(priority, weights)),
+        1 => (3..5_u16).prop_map(Action::DeleteListener),
+        1 => Just(Action::Crash),
+        1 => (0..4_u32).prop_map(Action::Scale),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn at_steady_state_no_rule_sends_traffic_to_an_empty_group(
+        actions in prop::collection::vec((action(), 0..14_u32), 1..10),
+    ) {
+        let mut world = World::exposed();
+        // The last deployment shows that no sequence leaves the service stuck.
+        let end = [(Action::Scale(2), SETTLE_SECONDS), (Action::Listen(1, [1, 0, 0]), 0), (Action::Deploy(None), SETTLE_SECONDS)];
+        for (action, seconds) in actions.into_iter().chain(end) {
+            if world.allows(action) {
+                world.act(action);
+            }
+            for _ in 0..seconds {
+                world.serve(1);
+                if world.service().steady && world.service().desired_count > 0 {
+                    prop_assert!(world.empty_routes().is_empty(), "{:#?}", world.messages());
+                    break;
+                }
+            }
+        }
+        prop_assert!(world.service().steady, "{:#?}", world.messages());
+    }
+}

@@ -1,0 +1,373 @@
+//! Deployments that move traffic between two target groups.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::elb::v2 as pb;
+
+use super::World;
+use crate::command::Command;
+use crate::core::id::DeploymentId;
+use crate::core::wire::Wire;
+use crate::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
+use crate::ecs::service::rollout::{ServiceDeploymentStatus, Stage, StopKind};
+use crate::ecs::service::settings::{DeploymentSettings, Hook, HookAction, HookTarget};
+use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::ecs::task::Task;
+use crate::elbv2::view::weight;
+use crate::elbv2::{Command as Change, Listener, LoadBalancer, Standing, StandingNote, TargetGroup};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+impl World {
+    /// Three tasks behind a load balancer, whose deployments move traffic by these steps and bake for a minute.
+    pub(super) fn balanced(steps: Steps) -> Self {
+        let mut world = Self::new(3);
+        for (name, id) in [("blue", 1), ("green", 2)] {
+            let group = TargetGroup { name: name.to_owned(), id, generation: 1, ..TargetGroup::default() };
+            world.machine.must(Command::Elb(Change::CreateGroup(Box::new(group))));
+        }
+        let [blue, _] = world.groups();
+        let tuple = pb::TargetGroupTuple { target_group_arn: Some(blue.clone()), weight: Some(1) };
+        let config = pb::ForwardConfig { target_groups: vec![tuple], ..Default::default() };
+        let action =
+            pb::Action { target_group_arn: Some(blue), forward_config: Some(config), ..Default::default() };
+        let listener = |id, port| Listener {
+            id,
+            port,
+            spec: Wire::new(pb::Listener {
+                protocol: Some("HTTP".to_owned()),
+                default_actions: vec![action.clone()],
+                ..Default::default()
+            }),
+            ..Listener::default()
+        };
+        let balancer = LoadBalancer {
+            name: "shop".to_owned(),
+            id: 1,
+            listeners: vec![listener(1, 80), listener(2, 8080)],
+            generation: 1,
+            ..LoadBalancer::default()
+        };
+        world.machine.must(Command::Elb(Change::PutBalancer(Box::new(balancer))));
+        world.come_to_rest();
+        let settings = Some(Shifting { steps, bake: MINUTE });
+        world.strategy(settings, Vec::new());
+        world
+    }
+
+    fn strategy(&mut self, shifting: Option<Shifting>, hooks: Vec<Hook>) {
+        let [one, other] = self.groups();
+        let balancer = ecs::LoadBalancer {
+            target_group_arn: Some(one),
+            container_name: Some("web".to_owned()),
+            container_port: Some(80),
+            advanced_configuration: Some(ecs::AdvancedConfiguration {
+                alternate_target_group_arn: Some(other),
+                production_listener_rule: Some(self.rule(0)),
+                test_listener_rule: Some(self.rule(1)),
+                role_arn: None,
+            }),
+            ..Default::default()
+        };
+        let spec = self.service().spec.to_owned_message();
+        self.update(|update| {
+            update.settings = Some(DeploymentSettings { shifting, hooks, ..DeploymentSettings::default() });
+            update.spec = Some(Wire::new(ecs::Service { load_balancers: vec![balancer], ..spec }));
+        });
+    }
+
+    pub(super) fn groups(&self) -> [String; 2] {
+        let arn = |name| {
+            let group = self.machine.state.elb().groups().find(|group| group.name == name);
+            group.map(|group| group.arn(self.machine.state.scope())).unwrap_or_default()
+        };
+        ["blue", "green"].map(arn)
+    }
+
+    /// The default rule of a listener: the first is for everybody, the second for tests.
+    pub(super) fn rule(&self, listener: usize) -> String {
+        let balancer = self.machine.state.elb().balancers().next().expect("made");
+        let listener = &balancer.listeners[listener];
+        balancer.rule_arn(listener, listener.id, self.machine.state.scope())
+    }
+
+    /// How much the second group gets of requests and of tests, in thousandths.
+    pub(super) fn shares(&self) -> [u32; 2] {
+        let groups = self.groups();
+        let of = |listener| {
+            weight::share(&self.machine.state, &self.rule(listener), [&groups[0], &groups[1]])
+                .expect("a share")
+        };
+        [of(0), of(1)]
+    }
+
+    fn group_of(&self, id: DeploymentId) -> String {
+        let revision = &self.service().records.revisions[&id];
+        revision.balancers().next().map(|(_, group)| group.to_owned()).unwrap_or_default()
+    }
+
+    /// Somebody changes the rule for everybody.
+    pub(super) fn divide(&mut self, share: u32) {
+        let groups = self.groups();
+        let mut weights = weight::Weights::new(&self.machine.state);
+        weights.set(&self.rule(0), [&groups[0], &groups[1]], share);
+        weights.commands().into_iter().for_each(|command| drop(self.machine.must(command)));
+    }
+
+    /// Seconds go by in which proxies find healthy whatever runs. Gives the fewest healthy tasks that the revision with the traffic had.
+    pub(super) fn serve(&mut self, seconds: u32) -> usize {
+        let mut fewest = usize::MAX;
+        for _ in 0..seconds {
+            self.settle();
+            self.obey();
+            let healthy = |task: &&Task| task.is_running() && task.standing != Some(Standing::Healthy);
+            let notes = self.wanted().into_iter().filter(healthy).map(|task| task.id);
+            let notes: Vec<_> =
+                notes.map(|task| StandingNote { task, standing: Standing::Healthy }).collect();
+            if !notes.is_empty() {
+                self.machine.must(Command::NoteStandings(notes));
+            }
+            let busy = &self.groups()[usize::from(self.shares()[0] > 500)];
+            let serving = self.wanted().into_iter().filter(|task| {
+                task.standing == Some(Standing::Healthy)
+                    && task.deployment().is_some_and(|id| self.group_of(id) == *busy)
+            });
+            fewest = fewest.min(serving.count());
+            self.wait(Duration::from_secs(1));
+        }
+        fewest
+    }
+
+    /// Whoever comes by the name of the service sees the same shares as who comes over its load balancer.
+    fn check_names(&self) {
+        let Some(division) = self.service().division() else { return };
+        let group = self.group_of(division.next);
+        let share = if group == self.groups()[1] { self.shares()[0] } else { 1_000 - self.shares()[0] };
+        assert_eq!(division.share, share, "{:?}", self.record());
+    }
+
+    fn is_done(&self) -> bool {
+        self.record().status == ServiceDeploymentStatus::Successful && self.service().deployments.len() == 1
+    }
+}
+
+fn hook(stages: &[Stage]) -> Hook {
+    Hook {
+        target_arn: String::new(),
+        target: HookTarget::Pause,
+        stages: stages.to_vec(),
+        timeout: Duration::from_secs(86_400),
+        on_timeout: HookAction::RollBack,
+        details: None,
+    }
+}
+
+#[test]
+fn ten_deployments_take_turns_with_the_groups_and_somebody_serves_all_the_time() {
+    let mut world = World::balanced(Steps::AtOnce);
+    let mut groups = Vec::new();
+    for round in 0..10 {
+        let id = world.deploy(|_| {});
+        let fewest = world.serve(120);
+        assert!(world.is_done(), "round {round}: {:?} {:?}", world.record(), world.messages());
+        assert!(round == 0 || fewest == 3, "round {round}: {fewest}");
+        groups.push(world.group_of(id));
+        let share = if groups[round] == world.groups()[1] { 1_000 } else { 0 };
+        assert_eq!(world.shares(), [share; 2], "both rules lead there");
+    }
+    // The tasks of before had no group, and what has all the traffic is not free.
+    let alternate = groups.windows(2).all(|two| two[0] != two[1]);
+    assert!(alternate, "{groups:?}");
+}
+
+#[test]
+fn a_canary_gets_its_share_for_its_time_and_then_everything() {
+    let mut world = World::balanced(Steps::Canary { share: 50, pause: 5 * MINUTE });
+    world.deploy(|_| {});
+    world.serve(500);
+    let busy = world.shares()[0];
+    world.deploy(|_| {});
+    world.serve(60);
+    let moved = |world: &World| world.shares()[0].abs_diff(busy);
+    assert_eq!((moved(&world), world.record().stage), (50, Stage::ProductionTrafficShift));
+    assert_eq!(world.wanted().len(), 6);
+    // Who still has most of the traffic is looked after.
+    let old = world.service().deployments[1].id;
+    let crashed = world.of(old)[0];
+    world.machine.end(crashed);
+    world.serve(60);
+    assert_eq!((world.of(old).len(), moved(&world)), (3, 50));
+    world.check_names();
+    world.serve(200);
+    assert_eq!((moved(&world), world.record().stage), (1_000, Stage::BakeTime));
+    world.check_names();
+    world.serve(70);
+    assert!(world.is_done(), "{:?}", world.record());
+    assert_eq!(world.wanted().len(), 3);
+}
+
+#[test]
+fn the_way_back_is_one_step_and_needs_no_new_task() {
+    let mut world = World::balanced(Steps::Linear { share: 300, pause: MINUTE });
+    world.deploy(|_| {});
+    world.serve(400);
+    let before = world.shares();
+    let old: Vec<_> = world.wanted().iter().map(|task| task.id).collect();
+    let new = world.deploy(|_| {});
+    world.serve(100);
+    assert_eq!(world.shares()[0].abs_diff(before[0]), 600);
+    world.check_names();
+    let stop = StopServiceDeployment {
+        key: world.service().key.clone(),
+        id: world.record().id,
+        kind: StopKind::RollBack,
+    };
+    world.machine.must(Command::StopServiceDeployment(stop));
+    world.step();
+    assert_eq!(world.shares(), before, "at once");
+    world.check_names();
+    assert_eq!(world.serve(30), 3);
+    assert_eq!(world.record().status, ServiceDeploymentStatus::RollbackSuccessful);
+    assert_eq!(world.of(new).len(), 0);
+    assert_eq!(world.wanted().iter().map(|task| task.id).collect::<Vec<_>>(), old);
+}
+
+#[test]
+fn weights_that_somebody_changed_stop_the_next_step_until_they_are_put_back() {
+    let mut world = World::balanced(Steps::Linear { share: 500, pause: MINUTE });
+    world.deploy(|_| {});
+    world.serve(300);
+    let busy = world.shares()[0];
+    world.deploy(|_| {});
+    world.serve(30);
+    world.divide(200);
+    world.serve(120);
+    assert_eq!(world.shares()[0], 200);
+    let said: Vec<_> =
+        world.messages().into_iter().filter(|text| text.contains("does not move its traffic on")).collect();
+    assert_eq!(said.len(), 1, "{said:?}");
+    assert!(said[0].contains("was left with 50 % for it, and it gets"), "{said:?}");
+    world.divide(500);
+    world.serve(90);
+    assert!(world.is_done());
+    assert_eq!(world.shares()[0].abs_diff(busy), 1_000);
+
+    world.divide(300);
+    world.deploy(|_| {});
+    assert_eq!(world.serve(200), 3, "the group without tasks is the free one");
+    assert!(world.is_done());
+    assert_eq!(world.shares()[0], busy);
+}
+
+#[test]
+fn a_strategy_can_be_left_and_come_back_to() {
+    let mut world = World::balanced(Steps::AtOnce);
+    let shifting = world.service().settings.shifting;
+    world.deploy(|_| {});
+    world.serve(120);
+    for (settings, moves) in [(None, false), (None, false), (shifting, true), (None, false), (shifting, true)]
+    {
+        let before = world.shares()[0];
+        world.strategy(settings, Vec::new());
+        world.deploy(|_| {});
+        assert_eq!(world.serve(120), 3);
+        assert!(world.is_done(), "{:?}", world.record());
+        assert_eq!(world.shares()[0] != before, moves);
+    }
+}
+
+#[test]
+fn a_deployment_that_takes_the_place_of_another_begins_from_who_has_the_traffic() {
+    let mut world = World::balanced(Steps::Canary { share: 100, pause: MINUTE });
+    world.deploy(|_| {});
+    world.serve(200);
+    let busy = world.shares()[0];
+    let second = world.deploy(|_| {});
+    world.serve(2);
+    assert_eq!(world.shares()[0].abs_diff(busy), 100, "it has begun");
+    world.deploy(|_| {});
+    assert_eq!(world.serve(200), 3);
+    assert!(world.is_done(), "{:?} {:?}", world.record(), world.messages());
+    assert_eq!((world.of(second).len(), world.shares()[0].abs_diff(busy)), (0, 1_000));
+}
+
+#[test]
+fn hooks_hold_up_every_step() {
+    let mut world = World::balanced(Steps::Linear { share: 500, pause: Duration::ZERO });
+    world.deploy(|_| {});
+    world.serve(200);
+    let busy = world.shares();
+    let shifting = world.service().settings.shifting;
+    let stages = [
+        Stage::PreScaleUp,
+        Stage::PostScaleUp,
+        Stage::PostTestTrafficShift,
+        Stage::PreProductionTrafficShift,
+        Stage::PostProductionTrafficShift,
+    ];
+    world.strategy(shifting, vec![hook(&stages)]);
+    world.deploy(|_| {});
+    let mut seen = Vec::new();
+    for _ in 0..6 {
+        world.serve(20);
+        let run = world.record().hooks.last().expect("one waits").clone();
+        let moved = world.shares().map(|share| share.abs_diff(busy[0]));
+        seen.push((run.stage, moved));
+        let go_on = ContinueServiceDeployment {
+            key: world.service().key.clone(),
+            id: world.record().id,
+            hook: run.id,
+            action: HookAction::Continue,
+        };
+        world.machine.must(Command::ContinueServiceDeployment(go_on));
+    }
+    let expected = [
+        (Stage::PreScaleUp, [0, 0]),
+        (Stage::PostScaleUp, [0, 0]),
+        (Stage::PostTestTrafficShift, [0, 1_000]),
+        (Stage::PreProductionTrafficShift, [0, 1_000]),
+        (Stage::PreProductionTrafficShift, [500, 1_000]),
+        (Stage::PostProductionTrafficShift, [1_000, 1_000]),
+    ];
+    assert_eq!(seen, expected);
+    world.serve(90);
+    assert!(world.is_done());
+}
+
+#[test]
+fn hooks_of_the_reconciliation_come_first_where_several_revisions_have_tasks() {
+    let mut world = World::balanced(Steps::Canary { share: 100, pause: MINUTE });
+    let shifting = world.service().settings.shifting;
+    world.strategy(shifting, vec![hook(&[Stage::ReconcileService])]);
+    world.deploy(|_| {});
+    world.serve(200);
+    assert!(world.is_done() && world.record().hooks.is_empty(), "there was nothing to reconcile");
+    world.deploy(|_| {});
+    world.serve(2);
+    let third = world.deploy(|_| {});
+    world.serve(20);
+    let record = world.record().clone();
+    assert_eq!((record.shown_stage(), record.hooks.len()), (Stage::ReconcileService, 1));
+    assert_eq!(world.of(third).len(), 0, "nothing starts before it has answered");
+    let (key, id, hook) = (world.service().key.clone(), record.id, record.hooks[0].id);
+    let action = HookAction::Continue;
+    world.machine.must(Command::ContinueServiceDeployment(ContinueServiceDeployment {
+        key,
+        id,
+        hook,
+        action,
+    }));
+    world.serve(200);
+    assert!(world.is_done(), "{:?}", world.record());
+}
+
+#[test]
+fn a_divided_rule_fails_a_deployment_when_neither_group_has_tasks() {
+    let mut world = World::balanced(Steps::AtOnce);
+    world.divide(300);
+    let refused = world.deploy(|_| {});
+    world.serve(30);
+    assert_eq!((world.shares()[0], world.of(refused).len(), world.wanted().len()), (300, 0, 3));
+    assert!(world.messages().iter().any(|text| text.contains("A deployment begins where one of them")));
+}

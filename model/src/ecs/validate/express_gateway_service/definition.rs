@@ -1,0 +1,230 @@
+//! What an Express service says of its tasks, as a task definition, and back.
+
+use berth_proto::AwsName as _;
+use berth_proto::ecs::v1 as pb;
+
+use crate::command::Command;
+use crate::core::enums;
+use crate::core::error::ApiError;
+use crate::core::id::{ServiceKey, TaskDefinitionKey};
+use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::validate::task_definition;
+use crate::ecs::view::name;
+use crate::state::State;
+use crate::validate::Admission;
+use crate::validate::draft::Draft;
+
+/// The container that gets the requests, and how its port is called. Source: ECS API, `CreateExpressGatewayService.taskDefinitionArn`.
+const CONTAINER: &str = "Main";
+const PORT_NAME: &str = "main";
+const PORT: i32 = 80;
+const CPU: &str = "256";
+const MEMORY_MIB: &str = "512";
+
+/// What can be said of tasks, by those who create a service and those who update it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Tasks {
+    pub(super) container: Option<pb::ExpressGatewayContainer>,
+    pub(super) execution_role_arn: Option<String>,
+    pub(super) task_role_arn: Option<String>,
+    pub(super) cpu: Option<String>,
+    pub(super) memory: Option<String>,
+    pub(super) architecture: Option<i32>,
+    /// Instead of all others.
+    pub(super) definition: Option<String>,
+}
+
+// === impl Tasks ===
+
+impl Tasks {
+    /// What a definition says, whoever made it.
+    pub(super) fn of(definition: &TaskDefinition) -> Self {
+        let own = &definition.definition;
+        let main = own.container_definitions.iter().find(|container| container.name() == CONTAINER);
+        let platform = own.runtime_platform.map(|platform| platform.cpu_architecture());
+        Self {
+            container: main.map(described),
+            execution_role_arn: own.execution_role_arn.clone(),
+            task_role_arn: own.task_role_arn.clone(),
+            cpu: own.cpu.clone(),
+            memory: own.memory.clone(),
+            architecture: platform.and_then(|platform| match platform {
+                pb::CpuArchitecture::X8664 => Some(pb::ExpressCpuArchitecture::X8664.into()),
+                pb::CpuArchitecture::Arm64 => Some(pb::ExpressCpuArchitecture::Arm64.into()),
+                pb::CpuArchitecture::Unspecified => None,
+            }),
+            definition: None,
+        }
+    }
+
+    /// Whether nothing is said.
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// What is not said is as it was.
+    pub(super) fn over(self, before: Self) -> Self {
+        Self {
+            container: self.container.or(before.container),
+            execution_role_arn: self.execution_role_arn.or(before.execution_role_arn),
+            task_role_arn: self.task_role_arn.or(before.task_role_arn),
+            cpu: self.cpu.or(before.cpu),
+            memory: self.memory.or(before.memory),
+            architecture: self.architecture.or(before.architecture),
+            definition: None,
+        }
+    }
+
+    /// The definition that a service has by this: one that is there, or the next revision of its own.
+    pub(super) fn register(
+        self,
+        service: &ServiceKey,
+        draft: &mut Draft,
+        admission: &mut Admission,
+    ) -> Result<TaskDefinitionKey, ApiError> {
+        let Some(reference) = &self.definition else {
+            let request = self.request(service, &draft.view().scope().region)?;
+            let (key, command) = task_definition::register(&request, draft.view(), admission)?;
+            let known = current(service, draft.view());
+            if let (Command::RegisterTaskDefinition(made), Some(known)) = (&command, known)
+                && made.definition == known.definition
+            {
+                return Ok(known.key.clone());
+            }
+            return draft.add(command).map(|()| key);
+        };
+        if !(Self { definition: None, ..self.clone() }).is_empty() {
+            return Err(ApiError::invalid(
+                "taskDefinitionArn does not go with primaryContainer, executionRoleArn, taskRoleArn, cpu, memory or cpuArchitecture.",
+            ));
+        }
+        let found = name::usable_task_definition(Some(reference), draft.view())?;
+        port_name(found)?;
+        Ok(found.key.clone())
+    }
+
+    fn request(
+        self,
+        service: &ServiceKey,
+        region: &str,
+    ) -> Result<pb::RegisterTaskDefinitionRequest, ApiError> {
+        let container = self.container.unwrap_or_default();
+        if container.image().is_empty() {
+            return Err(ApiError::invalid("primaryContainer.image can not be blank."));
+        }
+        let architecture = enums::member::<pb::ExpressCpuArchitecture>("cpuArchitecture", self.architecture)?;
+        let architecture = match architecture {
+            Some(pb::ExpressCpuArchitecture::Arm64) => Some(pb::CpuArchitecture::Arm64),
+            Some(pb::ExpressCpuArchitecture::X8664) => Some(pb::CpuArchitecture::X8664),
+            Some(pb::ExpressCpuArchitecture::Unspecified) | None => None,
+        };
+        let mut family = format!("{}-{}", service.cluster, service.name);
+        family.truncate(name::NAME_LENGTH);
+        Ok(pb::RegisterTaskDefinitionRequest {
+            family: Some(family),
+            container_definitions: vec![main(
+                container,
+                self.execution_role_arn.is_some(),
+                (service, region),
+            )],
+            execution_role_arn: self.execution_role_arn,
+            task_role_arn: self.task_role_arn,
+            network_mode: Some(pb::NetworkMode::Awsvpc.into()),
+            requires_compatibilities: vec![pb::Compatibility::Fargate.into()],
+            cpu: Some(self.cpu.unwrap_or_else(|| CPU.to_owned())),
+            memory: Some(self.memory.unwrap_or_else(|| MEMORY_MIB.to_owned())),
+            runtime_platform: architecture.map(|architecture| pb::RuntimePlatform {
+                cpu_architecture: Some(architecture.into()),
+                operating_system_family: Some(pb::OsFamily::Linux.into()),
+            }),
+            ..pb::RegisterTaskDefinitionRequest::default()
+        })
+    }
+}
+
+/// Logs are kept wherever a role allows it, which AWS asks for.
+fn main(
+    container: pb::ExpressGatewayContainer,
+    has_role: bool,
+    (service, region): (&ServiceKey, &str),
+) -> pb::ContainerDefinition {
+    let is_kept = has_role || container.aws_logs_configuration.is_some();
+    let given = container.aws_logs_configuration.unwrap_or_default();
+    let text =
+        |given: Option<String>, otherwise: String| given.filter(|text| !text.is_empty()).unwrap_or(otherwise);
+    let group = text(given.log_group, format!("/aws/ecs/{}/{}", service.cluster, service.name));
+    let options = [
+        ("awslogs-group", group),
+        ("awslogs-region", region.to_owned()),
+        ("awslogs-stream-prefix", text(given.log_stream_prefix, "ecs".to_owned())),
+        ("awslogs-create-group", "true".to_owned()),
+    ];
+    let credentials = container.repository_credentials.and_then(|given| given.credentials_parameter);
+    pb::ContainerDefinition {
+        name: Some(CONTAINER.to_owned()),
+        image: container.image,
+        essential: Some(true),
+        port_mappings: vec![pb::PortMapping {
+            name: Some(PORT_NAME.to_owned()),
+            container_port: Some(container.container_port.unwrap_or(PORT)),
+            protocol: Some(pb::TransportProtocol::Tcp.into()),
+            ..pb::PortMapping::default()
+        }],
+        command: container.command,
+        environment: container.environment,
+        secrets: container.secrets,
+        repository_credentials: credentials
+            .map(|arn| pb::RepositoryCredentials { credentials_parameter: Some(arn) }),
+        log_configuration: is_kept.then(|| pb::LogConfiguration {
+            log_driver: Some(pb::LogDriver::Awslogs.into()),
+            options: options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            ..pb::LogConfiguration::default()
+        }),
+        ..pb::ContainerDefinition::default()
+    }
+}
+
+/// A container as it was asked for.
+fn described(main: &pb::ContainerDefinition) -> pb::ExpressGatewayContainer {
+    let logs = main.log_configuration.as_ref().filter(|logs| logs.log_driver() == pb::LogDriver::Awslogs);
+    let option = |logs: &pb::LogConfiguration, name: &str| logs.options.get(name).cloned();
+    let credentials = main.repository_credentials.as_ref().and_then(|own| own.credentials_parameter.clone());
+    pb::ExpressGatewayContainer {
+        image: main.image.clone(),
+        container_port: main.port_mappings.first().and_then(|mapping| mapping.container_port),
+        aws_logs_configuration: logs.map(|logs| pb::ExpressGatewayServiceAwsLogsConfiguration {
+            log_group: option(logs, "awslogs-group"),
+            log_stream_prefix: option(logs, "awslogs-stream-prefix"),
+        }),
+        repository_credentials: credentials
+            .map(|arn| pb::ExpressGatewayRepositoryCredentials { credentials_parameter: Some(arn) }),
+        command: main.command.clone(),
+        environment: main.environment.clone(),
+        secrets: main.secrets.clone(),
+    }
+}
+
+/// The name of the port that gets the requests.
+pub(super) fn port_name(definition: &TaskDefinition) -> Result<&str, ApiError> {
+    let own = &definition.definition;
+    let is_main = |container: &&pb::ContainerDefinition| container.name() == CONTAINER;
+    let main = own.container_definitions.iter().find(is_main);
+    let port = main.and_then(|main| match main.port_mappings.as_slice() {
+        [mapping] if mapping.protocol() != pb::TransportProtocol::Udp => Some(mapping.name()),
+        _ => None,
+    });
+    let is_fargate = own.compatibilities().any(|one| one.aws_name() == "FARGATE");
+    port.filter(|name| !name.is_empty() && is_fargate).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "The task definition {} needs the compatibility FARGATE, and a container {CONTAINER} with a single TCP port mapping that \
+             has a containerPort and a name.",
+            definition.key
+        ))
+    })
+}
+
+/// The definition that a service has now.
+pub(super) fn current<'a>(service: &ServiceKey, view: &'a State) -> Option<&'a TaskDefinition> {
+    let key = &view.service(service)?.task_definition;
+    view.task_definition(key).map(AsRef::as_ref)
+}

@@ -1,0 +1,107 @@
+//! How an Express service scales: an ordinary scalable target with one policy.
+
+use berth_proto::autoscaling::v1 as scaling;
+use berth_proto::ecs::v1 as pb;
+
+use crate::application_autoscaling::{DIMENSION, NAMESPACE, resource_id, validate};
+use crate::core::enums;
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::ecs::gateway::Route;
+use crate::state::State;
+use crate::validate::Admission;
+use crate::validate::draft::Draft;
+
+/// How many tasks there are at least and at most, and for which load, where nothing is said.
+const TASKS: (i32, i32) = (1, 20);
+const TARGET: i32 = 60;
+const POLICY: &str = "express";
+
+const CPU: &str = "ECSServiceAverageCPUUtilization";
+const MEMORY: &str = "ECSServiceAverageMemoryUtilization";
+const REQUESTS: &str = "ALBRequestCountPerTarget";
+
+/// Fewest tasks of a service that is described so.
+pub(super) fn fewest(given: Option<&pb::ExpressGatewayScalingTarget>) -> i32 {
+    given.and_then(|given| given.min_task_count).unwrap_or(TASKS.0)
+}
+
+/// Has a service scale so. What is not said is as it is, or as it is by itself.
+pub(super) fn scale(
+    given: &pb::ExpressGatewayScalingTarget,
+    key: &ServiceKey,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    let known = described(key, draft.view()).unwrap_or_default();
+    let least = given.min_task_count.or(known.min_task_count).unwrap_or(TASKS.0);
+    let most = given.max_task_count.or(known.max_task_count).unwrap_or_else(|| TASKS.1.max(least));
+    let target = given.auto_scaling_target_value.or(known.auto_scaling_target_value);
+    enums::member::<pb::ExpressGatewayServiceScalingMetric>("autoScalingMetric", given.auto_scaling_metric)?;
+    let metric = if given.auto_scaling_metric.is_some() { given } else { &known }.auto_scaling_metric();
+    let (namespace, dimension) = (Some(NAMESPACE.to_owned()), Some(DIMENSION.to_owned()));
+    let request = scaling::RegisterScalableTargetRequest {
+        service_namespace: namespace.clone(),
+        resource_id: Some(resource_id(key)),
+        scalable_dimension: dimension.clone(),
+        min_capacity: Some(least),
+        max_capacity: Some(most),
+        ..scaling::RegisterScalableTargetRequest::default()
+    };
+    draft.accept(&request, admission, validate::register)?;
+    let (kind, label) = match metric {
+        pb::ExpressGatewayServiceScalingMetric::AverageMemory => (MEMORY, None),
+        pb::ExpressGatewayServiceScalingMetric::RequestCountPerTarget => (REQUESTS, label(key, draft.view())),
+        pb::ExpressGatewayServiceScalingMetric::AverageCpu
+        | pb::ExpressGatewayServiceScalingMetric::Unspecified => (CPU, None),
+    };
+    let request = scaling::PutScalingPolicyRequest {
+        policy_name: Some(POLICY.to_owned()),
+        service_namespace: namespace,
+        resource_id: Some(resource_id(key)),
+        scalable_dimension: dimension,
+        target_tracking_scaling_policy_configuration: Some(
+            scaling::TargetTrackingScalingPolicyConfiguration {
+                target_value: Some(f64::from(target.unwrap_or(TARGET))),
+                predefined_metric_specification: Some(scaling::PredefinedMetricSpecification {
+                    predefined_metric_type: Some(kind.to_owned()),
+                    resource_label: label,
+                }),
+                ..scaling::TargetTrackingScalingPolicyConfiguration::default()
+            },
+        ),
+        ..scaling::PutScalingPolicyRequest::default()
+    };
+    draft.accept(&request, admission, validate::policy::put_policy).map(drop)
+}
+
+/// The first of its load balancers, and its target group there, as policies name them.
+fn label(key: &ServiceKey, view: &State) -> Option<String> {
+    let route: &Route = view.gateways().routes_of(key).next()?;
+    let balancer = view.gateways().gateway(&route.gateway)?.balancer.as_ref()?;
+    let (_, balancer) = balancer.split_once("loadbalancer/")?;
+    let (_, group) = route.groups()[0].split_once("targetgroup/")?;
+    Some(format!("{balancer}/targetgroup/{group}"))
+}
+
+/// How a service scales, if it does.
+pub(super) fn described(key: &ServiceKey, view: &State) -> Option<pb::ExpressGatewayScalingTarget> {
+    let target = view.autoscaling().target(key)?;
+    let count = |count: u32| i32::try_from(count).ok();
+    let policy = target.policies.get(POLICY);
+    let tracking = policy.and_then(|own| own.spec.target_tracking_scaling_policy_configuration.clone());
+    let metric = tracking.as_ref().and_then(|own| own.predefined_metric_specification.as_ref());
+    let metric = metric.map(|metric| match metric.predefined_metric_type() {
+        MEMORY => pb::ExpressGatewayServiceScalingMetric::AverageMemory.into(),
+        REQUESTS => pb::ExpressGatewayServiceScalingMetric::RequestCountPerTarget.into(),
+        _ => pb::ExpressGatewayServiceScalingMetric::AverageCpu.into(),
+    });
+    #[expect(clippy::cast_possible_truncation, reason = "it was a whole number")]
+    let value = tracking.map(|own| own.target_value() as i32);
+    Some(pb::ExpressGatewayScalingTarget {
+        min_task_count: count(target.bounds.min),
+        max_task_count: count(target.bounds.max),
+        auto_scaling_metric: metric,
+        auto_scaling_target_value: value,
+    })
+}

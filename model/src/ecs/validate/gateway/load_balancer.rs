@@ -1,0 +1,307 @@
+//! The load balancer of a gateway: made with its first service, and configured as the gateway is.
+
+use berth_proto::acm::v1 as acm;
+use berth_proto::ecs::v1 as pb;
+use berth_proto::elb::v2 as elb;
+
+use super::next_of;
+use super::route::{header_is, host_is, label};
+use crate::acm::validate as certificates;
+use crate::command::Command;
+use crate::core::error::ApiError;
+use crate::ecs::gateway::{Command as Change, Gateway, Route};
+use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, PROTECTED};
+use crate::elbv2::validate::{
+    create_balancer, listener, modify_balancer_attributes, put, rule, set_security_groups,
+};
+use crate::elbv2::{Listener, LoadBalancer, is_secure};
+use crate::servicediscovery::view::connect::TEST_HEADER;
+use crate::state::State;
+use crate::validate::Admission;
+use crate::validate::draft::Draft;
+
+/// Letters of a gateway's name that are in that of its load balancer.
+const LABEL: usize = 14;
+const DESYNC: &str = "routing.http.desync_mitigation_mode";
+/// Where clients come that do not speak TLS yet.
+const PLAIN_PORT: i32 = 80;
+
+/// The listener of a gateway.
+pub(super) struct Front {
+    /// Its ARN.
+    pub(super) listener: String,
+    port: u16,
+    is_secure: bool,
+}
+
+/// Whose part of the domain names of services are in.
+pub(super) fn domain(view: &State, domain: &str) -> String {
+    format!("ecs.{}.{domain}", view.scope().region)
+}
+
+/// How a request says that it is a test.
+pub(super) fn test_header(given: &pb::DescribeGatewayAlbConfiguration) -> pb::GatewayTestTrafficHeader {
+    let header = given.test_traffic_rules.as_ref().and_then(|rules| rules.header.clone());
+    header.unwrap_or_else(|| pb::GatewayTestTrafficHeader {
+        name: Some(TEST_HEADER.to_owned()),
+        values: vec!["*".to_owned()],
+    })
+}
+
+/// Whether there is, or can be, a certificate for hosts of this domain.
+pub(super) fn has_certificate(view: &State, admission: &Admission) -> bool {
+    let host = format!("any.{}", domain(view, &admission.domain));
+    admission.has_issuer || covering(&host, view, admission).is_some()
+}
+
+/// The certificate that a load balancer can use for a host. `*` stands for one part of a name.
+fn covering(host: &str, view: &State, admission: &Admission) -> Option<String> {
+    let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}")).unwrap_or_default();
+    let now_s = admission.now.unix_ms() / 1_000;
+    let found = view.certificates().find(|known| {
+        let names = known.spec.subject_alternative_names.iter().chain(&known.spec.domain_name);
+        let is_over = known.spec.not_after.as_ref().is_some_and(|end| end.seconds <= now_s);
+        known.is_issued()
+            && !is_over
+            && names.map(|name| name.to_lowercase()).any(|name| name == host || name == wildcard)
+    });
+    found.map(|known| crate::acm::arn(&known.id, view.scope()))
+}
+
+/// The listener of a gateway, with a certificate for this host if it needs one: its ARN where it was requested for the host alone.
+pub(super) fn open(
+    gateway: &Gateway,
+    host: &str,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(Front, Option<String>), ApiError> {
+    let (certificate, requested) = match (gateway.is_secure(), covering(host, draft.view(), admission)) {
+        (false, _) => (None, None),
+        (true, Some(known)) => (Some(known), None),
+        (true, None) if admission.has_issuer => {
+            let request = acm::RequestCertificateRequest {
+                domain_name: Some(host.to_owned()),
+                validation_method: Some("HTTP".to_owned()),
+                ..acm::RequestCertificateRequest::default()
+            };
+            let id = crate::core::arn::uuid(admission.ids.number());
+            let arn = draft.decide(&request, admission, |request, view, admission| {
+                certificates::request(request, &id, view, admission)
+            })?;
+            (Some(arn.clone()), Some(arn))
+        }
+        (true, None) => {
+            return Err(ApiError::invalid(format!(
+                "The gateway {} speaks HTTPS, and there is no certificate for {host}: import one for *.{}, or tell controllers \
+                 of an ACME server with --acme-directory.",
+                gateway.name,
+                domain(draft.view(), &admission.domain)
+            )));
+        }
+    };
+    // The names of services lead to the hosts with a proxy, and not to an address that it would have for itself.
+    let pool = std::mem::take(&mut admission.pool);
+    let opened = listen(gateway, certificate, draft, admission);
+    admission.pool = pool;
+    Ok((opened?, requested))
+}
+
+fn listen(
+    gateway: &Gateway,
+    certificate: Option<String>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<Front, ApiError> {
+    let view = draft.view();
+    let known = gateway.balancer.as_deref().and_then(|arn| view.elb().balancer(arn, view.scope()));
+    let balancer = match known {
+        Some(known) => known.clone(),
+        None => create(gateway, draft, admission)?,
+    };
+    let port = gateway.balancing().port();
+    let is_its = |listener: &&Listener| i32::from(listener.port) == port;
+    let balancer = match (balancer.listeners.iter().find(is_its), certificate) {
+        (None, certificate) => {
+            let actions = [nobody()];
+            let next =
+                listener::open(&balancer, port, certificate.as_deref(), &actions, draft.view(), admission)?;
+            draft.add(put(next.clone()))?;
+            if certificate.is_some() && port != PLAIN_PORT {
+                redirect(&next, port, draft, admission)?;
+            }
+            next
+        }
+        (Some(known), Some(arn)) if !known.certificates().any(|has| has == arn) => {
+            let next = listener::changed(&balancer, known.id, |listener| listener.certificates.push(arn));
+            draft.add(crate::elbv2::validate::put(next.clone()))?;
+            next
+        }
+        (Some(_), _) => balancer,
+    };
+    let found = balancer
+        .listeners
+        .iter()
+        .find(is_its)
+        .ok_or_else(|| ApiError::invalid("The gateway has no listener."))?;
+    Ok(Front {
+        listener: balancer.listener_arn(found, draft.view().scope()),
+        port: found.port,
+        is_secure: is_secure(found.spec.protocol()),
+    })
+}
+
+/// Those who forget the `s` are led to it, and who issues certificates asks there. A port that somebody else has serves for that as well.
+fn redirect(
+    balancer: &LoadBalancer,
+    port: i32,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    let action = elb::Action {
+        r#type: Some("redirect".to_owned()),
+        redirect_config: Some(elb::RedirectConfig {
+            protocol: Some("HTTPS".to_owned()),
+            port: Some(port.to_string()),
+            status_code: Some("HTTP_301".to_owned()),
+            ..elb::RedirectConfig::default()
+        }),
+        ..elb::Action::default()
+    };
+    match listener::open(balancer, PLAIN_PORT, None, &[action], draft.view(), admission) {
+        Ok(next) => draft.add(crate::elbv2::validate::put(next)),
+        Err(_taken) => Ok(()),
+    }
+}
+
+/// What is said of hosts that no service has.
+fn nobody() -> elb::Action {
+    elb::Action {
+        r#type: Some("fixed-response".to_owned()),
+        fixed_response_config: Some(elb::FixedResponseConfig {
+            status_code: Some("404".to_owned()),
+            content_type: Some("text/plain".to_owned()),
+            message_body: Some("No service has this name.\n".to_owned()),
+        }),
+        ..elb::Action::default()
+    }
+}
+
+fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Result<LoadBalancer, ApiError> {
+    let own = gateway.balancing();
+    let network = own.network_configuration.clone().unwrap_or_default();
+    let is_internal = own.scheme() == pb::GatewayElbScheme::Internal;
+    let with_tags = gateway.spec.propagate_tags() == pb::PropagateGatewayTags::Gateway;
+    let tag = |tag: &pb::Tag| elb::Tag { key: tag.key.clone(), value: tag.value.clone() };
+    let label = label(&gateway.name, LABEL);
+    let request = elb::CreateLoadBalancerRequest {
+        name: Some(format!("ecs-gw-{label}-{:08x}", admission.ids.short() & 0xffff_ffff)),
+        subnets: network.subnets,
+        security_groups: network.inbound_security_group.into_iter().collect(),
+        scheme: Some(if is_internal { "internal" } else { "internet-facing" }.to_owned()),
+        tags: gateway.spec.tags.iter().filter(|_| with_tags).map(tag).collect(),
+        ..elb::CreateLoadBalancerRequest::default()
+    };
+    let name = draft.decide(&request, admission, create_balancer)?;
+    let view = draft.view();
+    let arn = view.elb().balancers().find(|known| known.name == name).map(|known| known.arn(view.scope()));
+    let arn = arn.unwrap_or_default();
+    configure(&arn, &gateway.spec, draft, admission)?;
+    let gateway = draft.view().gateways().gateway(&gateway.name).unwrap_or(gateway);
+    let next = Gateway { balancer: Some(arn.clone()), ..next_of(gateway) };
+    draft.add(Command::Gateway(Change::Put(Box::new(next))))?;
+    let view = draft.view();
+    let made = view.elb().balancer(&arn, view.scope()).cloned();
+    made.ok_or_else(|| ApiError::invalid("The load balancer of the gateway is gone."))
+}
+
+/// Has a load balancer protected, logged and strict as its gateway is.
+pub(super) fn configure(
+    arn: &str,
+    spec: &pb::Gateway,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    let own = spec.configuration.as_ref().and_then(|own| own.host_shared_alb.clone()).unwrap_or_default();
+    let logs = own.access_logs.as_ref().and_then(|logs| logs.destination.as_ref()?.s3.clone());
+    let mut attributes =
+        vec![(PROTECTED, spec.deletion_protection().to_string()), (ACCESS_LOGS, logs.is_some().to_string())];
+    if let Some(logs) = &logs {
+        attributes.push((ACCESS_LOG_GROUP, logs.bucket().to_owned()));
+        attributes.push((ACCESS_LOG_PREFIX, logs.prefix().to_owned()));
+    }
+    if own.http_desync.is_some() {
+        let mode = match own.http_desync() {
+            pb::GatewayAlbDesyncMitigationMode::Monitor => "monitor",
+            pb::GatewayAlbDesyncMitigationMode::Strictest => "strictest",
+            pb::GatewayAlbDesyncMitigationMode::Defensive
+            | pb::GatewayAlbDesyncMitigationMode::Unspecified => "defensive",
+        };
+        attributes.push((DESYNC, mode.to_owned()));
+    }
+    let attribute =
+        |(key, value): (&str, String)| elb::Attribute { key: Some(key.to_owned()), value: Some(value) };
+    let request = elb::ModifyLoadBalancerAttributesRequest {
+        load_balancer_arn: Some(arn.to_owned()),
+        attributes: attributes.into_iter().map(attribute).collect(),
+    };
+    draft.accept(&request, admission, |request, view, _| modify_balancer_attributes(request, view)).map(drop)
+}
+
+/// Has the load balancer of a gateway follow a change of it.
+pub(super) fn change(
+    known: &Gateway,
+    next: &Gateway,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    let Some(arn) = &next.balancer else { return Ok(()) };
+    configure(arn, &next.spec, draft, admission)?;
+    let (before, after) = (known.balancing(), next.balancing());
+    if before.network_configuration != after.network_configuration {
+        let group =
+            after.network_configuration.as_ref().and_then(|network| network.inbound_security_group.clone());
+        let request = elb::SetSecurityGroupsRequest {
+            load_balancer_arn: Some(arn.clone()),
+            security_groups: group.into_iter().filter(|group| !group.is_empty()).collect(),
+        };
+        draft.accept(&request, admission, |request, view, _| set_security_groups(request, view))?;
+    }
+    let (before, after) = (test_header(&before), test_header(&after));
+    if before == after {
+        return Ok(());
+    }
+    let routes = draft.view().gateways().routes().filter(|(_, route)| route.gateway == next.name);
+    let routes: Vec<Route> = routes.map(|(_, route)| route.clone()).collect();
+    for route in routes {
+        let request = elb::ModifyRuleRequest {
+            rule_arn: Some(route.rules()[1].to_owned()),
+            conditions: vec![header_is(&after), host_is(&route.host)],
+            ..elb::ModifyRuleRequest::default()
+        };
+        draft.accept(&request, admission, |request, view, _| rule::modify(request, view))?;
+    }
+    Ok(())
+}
+
+// === impl Front ===
+
+impl Front {
+    /// Where people find a host.
+    pub(super) fn url(&self, host: &str) -> String {
+        match (self.is_secure, self.port) {
+            (true, 443) => format!("https://{host}"),
+            (false, 80) => format!("http://{host}"),
+            (true, port) => format!("https://{host}:{port}"),
+            (false, port) => format!("http://{host}:{port}"),
+        }
+    }
+
+    /// The first of two free priorities in a row.
+    pub(super) fn free_priority(&self, view: &State) -> i32 {
+        let found = view.elb().listener(&self.listener, view.scope());
+        let taken: Vec<u32> =
+            found.map(|(_, listener)| listener.rules.keys().copied().collect()).unwrap_or_default();
+        let free = (1..).step_by(2).find(|first| !taken.contains(first) && !taken.contains(&(first + 1)));
+        free.and_then(|first: u32| i32::try_from(first).ok()).unwrap_or(1)
+    }
+}

@@ -1,0 +1,346 @@
+//! The way from a gateway to a service: what is made for it, as anybody else would make it at Elastic Load Balancing.
+
+use berth_proto::ecs::v1 as pb;
+use berth_proto::elb::v2 as elb;
+
+use super::load_balancer;
+use crate::command::Command;
+use crate::core::enums;
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::core::limits::RULES_PER_BALANCER;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::ecs::gateway::{self, Gateway, Route};
+use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::validate::service::connect::tcp_port;
+use crate::elbv2::attribute::DEREGISTRATION_DELAY;
+use crate::elbv2::validate::{rule, target_group};
+use crate::state::State;
+use crate::validate::Admission;
+use crate::validate::draft::Draft;
+
+/// Services that go through one gateway. Each needs two rules of its load balancer.
+const SERVICES: usize = RULES_PER_BALANCER / 2;
+/// Source: ECS API, `GatewayConnectorDeregistrationDelay`.
+const DELAY_S: std::ops::RangeInclusive<i32> = 0..=3_600;
+/// Letters of a service's name that are in its host.
+const LABEL: usize = 40;
+
+/// What a service runs, and under which name.
+pub(crate) type Wanted<'a> = (&'a ServiceKey, &'a TaskDefinition);
+
+/// Has the gateways of the cluster bring requests to a port of a service: what the service has of load balancers by that.
+pub(crate) fn connect(
+    given: &[pb::GatewayConnector],
+    wanted: Wanted<'_>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<Vec<pb::LoadBalancer>, ApiError> {
+    let connector = match given {
+        [] => return Ok(Vec::new()),
+        [connector] => connector,
+        _ => return Err(ApiError::invalid("gatewayConnectors can have at most 1 item.")),
+    };
+    let delay = connector.deregistration_delay.and_then(|delay| delay.timeout_seconds);
+    if delay.is_some_and(|delay| !DELAY_S.contains(&delay)) {
+        let text = format!("timeoutSeconds of deregistrationDelay is between 0 and {}.", DELAY_S.end());
+        return Err(ApiError::invalid(text));
+    }
+    let access = connector.filters.as_ref().map(|filters| filters.access_types.as_slice());
+    let access = enums::members::<pb::AccessType>("accessTypes", access.unwrap_or_default())?;
+    let is_asked = |gateway: &&Gateway| access.is_empty() || access.contains(&gateway.spec.access_type());
+    let cluster = &wanted.0.cluster;
+    let gateways: Vec<Gateway> = draft.view().gateways_of(cluster).filter(is_asked).cloned().collect();
+    if gateways.is_empty() {
+        return Err(ApiError::invalid(format!(
+            "No gateway {}is associated with the cluster {cluster}: make one with CreateGateway, and then call \
+             AssociateGatewayWithCluster.",
+            if access.is_empty() { "" } else { "of these accessTypes " }
+        )));
+    }
+    let mut balancers = Vec::new();
+    for gateway in &gateways {
+        let route = route(gateway, connector, wanted, draft, admission)?;
+        balancers.push(route.balancer.to_owned_message());
+        let known = draft.view().gateways().routes_of(wanted.0).find(|known| known.gateway == gateway.name);
+        if known != Some(&route) {
+            let put = gateway::Command::PutRoute(wanted.0.clone(), Box::new(route));
+            draft.add(Command::Gateway(put))?;
+        }
+    }
+    Ok(balancers)
+}
+
+/// The route as it is to be: the one that there is, if it is wanted still, or a new one.
+fn route(
+    gateway: &Gateway,
+    connector: &pb::GatewayConnector,
+    (key, definition): Wanted<'_>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<Route, ApiError> {
+    let (container, mapping) = tcp_port(definition, connector.port_name())?;
+    let known = draft.view().gateways().routes_of(key).find(|known| known.gateway == gateway.name).cloned();
+    let mut route = match known {
+        Some(known) if is_whole(&known, draft.view()) => {
+            if *known.connector != *connector {
+                change_groups(&known, connector, draft, admission)?;
+            }
+            known
+        }
+        // It keeps its name, whatever somebody took away of it.
+        known => {
+            for arn in known.iter().flat_map(Route::groups) {
+                let request = elb::DeleteTargetGroupRequest { target_group_arn: Some(arn.to_owned()) };
+                // One that somebody else has found a use for stays.
+                let _ =
+                    draft.decide(&request, admission, |request, view, _| target_group::delete(request, view));
+            }
+            let id = known.map_or_else(|| admission.ids.short(), |known| known.id);
+            create(gateway, (connector, id), (key, definition), draft, admission)?
+        }
+    };
+    route.connector = Wire::new(connector.clone());
+    let mut balancer = route.balancer.to_owned_message();
+    balancer.container_name = Some(container.to_owned());
+    balancer.container_port = mapping.container_port;
+    route.balancer = Wire::new(balancer);
+    Ok(route)
+}
+
+/// Whether all is there that was made for it.
+fn is_whole(route: &Route, view: &State) -> bool {
+    let (tables, scope) = (view.elb(), view.scope());
+    let has_groups = route.groups().iter().all(|arn| tables.group(arn, scope).is_some());
+    has_groups && route.rules().iter().all(|arn| tables.rule(arn, scope).is_some())
+}
+
+fn create(
+    gateway: &Gateway,
+    (connector, id): (&pb::GatewayConnector, u64),
+    (key, definition): Wanted<'_>,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<Route, ApiError> {
+    let others = draft.view().gateways().routes().filter(|(of, _)| *of != key);
+    if others.filter(|(_, route)| route.gateway == gateway.name).count() >= SERVICES {
+        return Err(ApiError::invalid(format!(
+            "The gateway {} has {SERVICES} services, which is the limit: associate another one with the cluster.",
+            gateway.name
+        )));
+    }
+    let label = label(key.name.as_str(), LABEL);
+    let host = format!(
+        "{label}-{:08x}.{}",
+        id & 0xffff_ffff,
+        load_balancer::domain(draft.view(), &admission.domain)
+    );
+    let (_, mapping) = tcp_port(definition, connector.port_name())?;
+    let groups = [1, 2].map(|number| format!("ecs-gw-{:016x}-{number}", admission.ids.short()));
+    let request = group_request(connector, mapping, definition);
+    let mut arns = Vec::new();
+    for name in groups {
+        let request = elb::CreateTargetGroupRequest { name: Some(name), ..request.clone() };
+        let name = draft.decide(&request, admission, target_group::create)?;
+        let view = draft.view();
+        arns.extend(
+            view.elb().groups().find(|known| known.name == name).map(|group| group.arn(view.scope())),
+        );
+    }
+    let (front, certificate) = load_balancer::open(gateway, &host, draft, admission)?;
+    let priority = front.free_priority(draft.view());
+    let header = load_balancer::test_header(&gateway.balancing());
+    let mut rules = Vec::new();
+    for (priority, conditions) in
+        [(priority, vec![host_is(&host), header_is(&header)]), (priority + 1, vec![host_is(&host)])]
+    {
+        let request = elb::CreateRuleRequest {
+            listener_arn: Some(front.listener.clone()),
+            priority: Some(priority),
+            conditions,
+            actions: vec![forward(&arns)],
+            ..elb::CreateRuleRequest::default()
+        };
+        rules.push(draft.accept(&request, admission, rule::create)?);
+    }
+    let mut arns = arns.into_iter();
+    let balancer = pb::LoadBalancer {
+        target_group_arn: arns.next(),
+        advanced_configuration: Some(pb::AdvancedConfiguration {
+            alternate_target_group_arn: arns.next(),
+            test_listener_rule: rules.first().cloned(),
+            production_listener_rule: rules.pop(),
+            role_arn: gateway.spec.infrastructure_role_arn.clone(),
+        }),
+        ..pb::LoadBalancer::default()
+    };
+    let route = Route {
+        id,
+        gateway: gateway.name.clone(),
+        connector: Wire::default(),
+        url: front.url(&host),
+        host,
+        balancer: Wire::new(balancer),
+        certificate,
+        created_at: admission.now,
+    };
+    set_delay(&route, connector, draft, admission)?;
+    Ok(route)
+}
+
+fn forward(groups: &[String]) -> elb::Action {
+    // One of them gets everything until a deployment moves it.
+    let tuple = |(group, weight): (&String, i32)| elb::TargetGroupTuple {
+        target_group_arn: Some(group.clone()),
+        weight: Some(weight),
+    };
+    let target_groups = groups.iter().zip([100, 0]).map(tuple).collect();
+    elb::Action {
+        r#type: Some("forward".to_owned()),
+        forward_config: Some(elb::ForwardConfig { target_groups, ..elb::ForwardConfig::default() }),
+        ..elb::Action::default()
+    }
+}
+
+/// The condition of requests to one host.
+pub(super) fn host_is(host: &str) -> elb::RuleCondition {
+    let values = vec![host.to_owned()];
+    elb::RuleCondition { field: Some("host-header".to_owned()), values, ..elb::RuleCondition::default() }
+}
+
+/// The condition of requests that are tests.
+pub(super) fn header_is(header: &pb::GatewayTestTrafficHeader) -> elb::RuleCondition {
+    elb::RuleCondition {
+        field: Some("http-header".to_owned()),
+        http_header_config: Some(elb::HttpHeaderConfig {
+            http_header_name: header.name.clone(),
+            values: header.values.clone(),
+            ..elb::HttpHeaderConfig::default()
+        }),
+        ..elb::RuleCondition::default()
+    }
+}
+
+fn group_request(
+    connector: &pb::GatewayConnector,
+    mapping: &pb::PortMapping,
+    definition: &TaskDefinition,
+) -> elb::CreateTargetGroupRequest {
+    let version = match mapping.app_protocol() {
+        pb::ApplicationProtocol::Http2 => "HTTP2",
+        pb::ApplicationProtocol::Grpc => "GRPC",
+        pb::ApplicationProtocol::Http | pb::ApplicationProtocol::Unspecified => "HTTP1",
+    };
+    let has_address = definition.definition.network_mode() == pb::NetworkMode::Awsvpc;
+    let check = health_check(connector);
+    elb::CreateTargetGroupRequest {
+        protocol: Some("HTTP".to_owned()),
+        protocol_version: Some(version.to_owned()),
+        port: mapping.container_port,
+        target_type: Some(if has_address { "ip" } else { "instance" }.to_owned()),
+        health_check_protocol: check.health_check_protocol,
+        health_check_port: check.health_check_port,
+        health_check_path: check.health_check_path,
+        health_check_interval_seconds: check.health_check_interval_seconds,
+        health_check_timeout_seconds: check.health_check_timeout_seconds,
+        healthy_threshold_count: check.healthy_threshold_count,
+        unhealthy_threshold_count: check.unhealthy_threshold_count,
+        matcher: check.matcher,
+        ..elb::CreateTargetGroupRequest::default()
+    }
+}
+
+/// What a connector says of health checks; what it leaves out is as target groups have it.
+fn health_check(connector: &pb::GatewayConnector) -> elb::ModifyTargetGroupRequest {
+    let given = connector.health_check.clone().unwrap_or_default();
+    let protocol = match given.health_check_protocol() {
+        pb::GatewayConnectorHealthCheckProtocol::Https => Some("HTTPS".to_owned()),
+        pb::GatewayConnectorHealthCheckProtocol::Http => Some("HTTP".to_owned()),
+        pb::GatewayConnectorHealthCheckProtocol::Unspecified => None,
+    };
+    elb::ModifyTargetGroupRequest {
+        health_check_protocol: protocol,
+        health_check_port: given.health_check_port.map(|port| port.to_string()),
+        health_check_path: given.health_check_path,
+        health_check_interval_seconds: given.health_check_interval_seconds,
+        health_check_timeout_seconds: given.health_check_timeout_seconds,
+        healthy_threshold_count: given.healthy_threshold_count,
+        unhealthy_threshold_count: given.unhealthy_threshold_count,
+        matcher: given
+            .matcher
+            .map(|matcher| elb::Matcher { http_code: matcher.http_code, grpc_code: matcher.grpc_code }),
+        ..elb::ModifyTargetGroupRequest::default()
+    }
+}
+
+/// Has both target groups check and let go of their targets as the service wants it now.
+fn change_groups(
+    route: &Route,
+    connector: &pb::GatewayConnector,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    if route.connector.health_check != connector.health_check {
+        for arn in route.groups() {
+            let arn = Some(arn.to_owned());
+            let request = elb::ModifyTargetGroupRequest { target_group_arn: arn, ..health_check(connector) };
+            draft.accept(&request, admission, |request, view, _| target_group::modify(request, view))?;
+        }
+    }
+    if route.connector.deregistration_delay == connector.deregistration_delay {
+        return Ok(());
+    }
+    set_delay(route, connector, draft, admission)
+}
+
+fn set_delay(
+    route: &Route,
+    connector: &pb::GatewayConnector,
+    draft: &mut Draft,
+    admission: &mut Admission,
+) -> Result<(), ApiError> {
+    let Some(delay) = connector.deregistration_delay.and_then(|delay| delay.timeout_seconds) else {
+        return Ok(());
+    };
+    for arn in route.groups() {
+        let request = elb::ModifyTargetGroupAttributesRequest {
+            target_group_arn: Some(arn.to_owned()),
+            attributes: vec![elb::Attribute {
+                key: Some(DEREGISTRATION_DELAY.to_owned()),
+                value: Some(delay.to_string()),
+            }],
+        };
+        draft
+            .accept(&request, admission, |request, view, _| target_group::modify_attributes(request, view))?;
+    }
+    Ok(())
+}
+
+/// A name as hosts can have it: lower-case letters and digits, with hyphens between them.
+pub(super) fn label(name: &str, most: usize) -> String {
+    let letters = name.to_lowercase();
+    let words = letters.split(|char: char| !char.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut label = words.collect::<Vec<_>>().join("-");
+    label.truncate(most);
+    let label = label.trim_end_matches('-');
+    if label.is_empty() { "service".to_owned() } else { label.to_owned() }
+}
+
+/// How far a route is.
+pub(super) fn status(
+    route: &Route,
+    key: &ServiceKey,
+    view: &State,
+    now: Timestamp,
+) -> pb::GatewayRouteStatus {
+    let certificate = route.certificate.as_ref().and_then(|arn| view.certificate(arn));
+    if !view.service(key).is_some_and(|service| route.is_wanted(service)) {
+        return pb::GatewayRouteStatus::DeleteInProgress;
+    }
+    match certificate {
+        Some(known) if known.is_given_up(now) => pb::GatewayRouteStatus::CreateFailed,
+        Some(known) if !known.is_issued() => pb::GatewayRouteStatus::CreateInProgress,
+        _ => pb::GatewayRouteStatus::Active,
+    }
+}

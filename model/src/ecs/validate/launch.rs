@@ -1,0 +1,282 @@
+//! Launch types and networks: what a task definition goes together with. RunTask and StartTask ask the same.
+
+use berth_proto::AwsName;
+use berth_proto::ecs::v1 as pb;
+
+use super::capacity_provider::default_strategy;
+use super::placement;
+use crate::core::enums::member;
+use crate::core::error::{ApiError, Exception};
+use crate::ec2::view::subnet;
+use crate::ecs::capacity_provider::BUILT_IN;
+use crate::ecs::cluster::Cluster;
+use crate::ecs::placement::PlacementRules;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::view::fargate;
+use crate::validate::unsupported;
+
+/// Source: ECS API, `AwsVpcConfiguration`.
+const SUBNETS: usize = 16;
+const SECURITY_GROUPS: usize = 5;
+/// Those that AWS still takes. Source: ECS developer guide, "Fargate platform versions for Linux".
+const PLATFORM_VERSIONS: [&str; 3] = [fargate::LATEST, fargate::NEWEST_VERSION, OLD_VERSION];
+const OLD_VERSION: &str = "1.3.0";
+
+/// How tasks are to be launched, as far as it was said.
+pub(super) struct Launch<'a> {
+    pub(super) launch_type: Option<i32>,
+    pub(super) strategy: &'a [pb::CapacityProviderStrategyItem],
+    pub(super) platform_version: Option<&'a str>,
+    pub(super) network: Option<&'a pb::NetworkConfiguration>,
+    /// Whose default strategy holds when nothing else was said.
+    pub(super) cluster: &'a Cluster,
+}
+
+/// How they are launched.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Launched {
+    pub(super) launch_type: pb::LaunchType,
+    /// Of FARGATE, as it was asked for.
+    pub(super) platform_version: Option<String>,
+    /// How they are divided between providers; empty when a launch type says it.
+    pub(super) strategy: Vec<pb::CapacityProviderStrategyItem>,
+}
+
+// === impl Launch ===
+
+impl Launch<'_> {
+    /// Refuses what this definition cannot be launched with, and what no instance here can run.
+    pub(super) fn check(&self, definition: &TaskDefinition) -> Result<Launched, ApiError> {
+        let asked = member("launchType", self.launch_type)?;
+        let strategy = self.strategy(asked, definition)?;
+        let launch_type =
+            if strategy.is_empty() { asked.unwrap_or(pb::LaunchType::Ec2) } else { pb::LaunchType::Fargate };
+        check_compatible(launch_type, definition)?;
+        let given = self.platform_version.filter(|version| !version.is_empty());
+        let platform_version = match launch_type {
+            pb::LaunchType::Fargate => Some(platform_version(given, &definition.definition)?.to_owned()),
+            // EXTERNAL is ECS's word for tasks on one's own hosts, which all of these are.
+            pb::LaunchType::Ec2 | pb::LaunchType::External if given.is_none() => None,
+            pb::LaunchType::Ec2 | pb::LaunchType::External => {
+                let message = "The platform version must be null when specifying an EC2 launch type.";
+                return Err(ApiError::invalid(message));
+            }
+            pb::LaunchType::ManagedInstances | pb::LaunchType::Unspecified => {
+                return Err(unsupported(&format!("The launchType {}", launch_type.aws_name())));
+            }
+        };
+        check_network(self.network, definition.definition.network_mode(), launch_type)?;
+        check_runnable(&definition.definition)?;
+        Ok(Launched { launch_type, platform_version, strategy })
+    }
+
+    /// The strategy that holds, with its defaults; none when there is a launch type.
+    fn strategy(
+        &self,
+        asked: Option<pb::LaunchType>,
+        definition: &TaskDefinition,
+    ) -> Result<Vec<pb::CapacityProviderStrategyItem>, ApiError> {
+        let of_cluster = &self.cluster.spec;
+        let is_built_in =
+            |item: &pb::CapacityProviderStrategyItem| BUILT_IN.contains(&item.capacity_provider());
+        if asked.is_some() && !self.strategy.is_empty() {
+            return Err(launch_type_and_strategy());
+        }
+        if !self.strategy.is_empty() {
+            let strategy = default_strategy(self.strategy, &of_cluster.capacity_providers)?;
+            if strategy.iter().all(is_built_in) {
+                return Ok(strategy);
+            }
+            return Err(unsupported("A capacityProviderStrategy with Auto Scaling groups"));
+        }
+        // The default of the cluster keeps nothing from running that can run on one's own hosts alone.
+        let default = &of_cluster.default_capacity_provider_strategy;
+        let holds = asked.is_none()
+            && default.iter().all(is_built_in)
+            && check_compatible(pb::LaunchType::Fargate, definition).is_ok();
+        Ok(if holds { default.clone() } else { Vec::new() })
+    }
+}
+
+// === impl Launched ===
+
+impl Launched {
+    pub(super) fn is_fargate(&self) -> bool {
+        self.launch_type == pb::LaunchType::Fargate
+    }
+
+    /// The launch type of a service; with a strategy it has none.
+    pub(super) fn shown_launch_type(&self) -> Option<i32> {
+        self.strategy.is_empty().then_some(self.launch_type.into())
+    }
+
+    /// What a task shows of it; nothing for most.
+    pub(super) fn shown(&self, definition: &pb::TaskDefinition) -> pb::Task {
+        match (self.launch_type, &self.platform_version) {
+            (pb::LaunchType::Fargate, version) => {
+                fargate::shown(definition, version.as_deref().unwrap_or_default())
+            }
+            (pb::LaunchType::Ec2, _) => pb::Task::default(),
+            (other, _) => pb::Task { launch_type: Some(other.into()), ..pb::Task::default() },
+        }
+    }
+}
+
+/// The refusal of two ways to say where tasks run.
+fn launch_type_and_strategy() -> ApiError {
+    let what = "Specifying both a launch type and capacity provider strategy is not supported";
+    ApiError::invalid(format!("{what}. Remove one and try again."))
+}
+
+fn platform_version<'a>(
+    given: Option<&'a str>,
+    definition: &pb::TaskDefinition,
+) -> Result<&'a str, ApiError> {
+    let given = given.unwrap_or(fargate::LATEST);
+    if !PLATFORM_VERSIONS.contains(&given) {
+        let there = PLATFORM_VERSIONS.join(", ");
+        let message = format!("The platform version {given} does not exist; there are {there}.");
+        return Err(ApiError::new(Exception::PlatformUnknown, message));
+    }
+    match newer_than_old(definition).filter(|_| given == OLD_VERSION) {
+        None => Ok(given),
+        Some(what) => {
+            let message = format!("The platform version {given} has no {what}; {} has.", fargate::LATEST);
+            Err(ApiError::new(Exception::PlatformTaskDefinitionIncompatibility, message))
+        }
+    }
+}
+
+/// What of a definition the old version does not have. Source: ECS developer guide, "Fargate platform versions for Linux".
+fn newer_than_old(definition: &pb::TaskDefinition) -> Option<&'static str> {
+    let has_files = definition.volumes.iter().any(|volume| volume.efs_volume_configuration.is_some());
+    let mut containers = definition.container_definitions.iter();
+    [
+        (has_files, "EFS volumes"),
+        (definition.ephemeral_storage.is_some(), "ephemeralStorage"),
+        (definition.pid_mode.is_some(), "pidMode"),
+        (containers.any(|container| !container.environment_files.is_empty()), "environmentFiles"),
+    ]
+    .into_iter()
+    .find_map(|(is_asked, what)| is_asked.then_some(what))
+}
+
+/// Reads what a request asks of the placer. On capacity that callers do not see they have nothing to ask.
+pub(super) fn rules(
+    is_fargate: bool,
+    constraints: &[pb::PlacementConstraint],
+    strategy: &[pb::PlacementStrategy],
+    network: Option<&pb::NetworkConfiguration>,
+) -> Result<PlacementRules, ApiError> {
+    let mut rules = asked(is_fargate, constraints, strategy)?;
+    rules.constraints.extend(subnet::constraint(network));
+    Ok(rules)
+}
+
+fn asked(
+    is_fargate: bool,
+    constraints: &[pb::PlacementConstraint],
+    strategy: &[pb::PlacementStrategy],
+) -> Result<PlacementRules, ApiError> {
+    let rules = placement::rules(constraints, strategy)?;
+    if !is_fargate {
+        return Ok(rules);
+    }
+    let refuse = |what: &str| {
+        let message = format!("Placement {what} are not supported with FARGATE launch type.");
+        Err(ApiError::invalid(message))
+    };
+    match (rules.constraints.is_empty(), rules.strategy.is_empty()) {
+        (false, _) => refuse("constraints"),
+        (_, false) => refuse("strategies"),
+        (true, true) => Ok(fargate::rules()),
+    }
+}
+
+/// A network as ECS echoes it.
+pub(super) fn echo(network: Option<&pb::NetworkConfiguration>) -> Option<pb::NetworkConfiguration> {
+    let mut network = network.cloned();
+    if let Some(own) = network.as_mut().and_then(|network| network.awsvpc_configuration.as_mut()) {
+        own.assign_public_ip.get_or_insert_with(|| pb::AssignPublicIp::Disabled.into());
+    }
+    network
+}
+
+/// Every definition can be launched on one's own hosts, which is why the `compatibilities` of each list that; with another
+/// launch type those that could be registered for it.
+fn check_compatible(launch_type: pb::LaunchType, definition: &TaskDefinition) -> Result<(), ApiError> {
+    let name = launch_type.aws_name();
+    let mut compatible = definition.definition.compatibilities();
+    let is_own = matches!(launch_type, pb::LaunchType::Ec2 | pb::LaunchType::External);
+    if is_own || compatible.any(|one| one.aws_name() == name) {
+        return Ok(());
+    }
+    Err(ApiError::invalid(format!("Task definition does not support launch_type {name}.")))
+}
+
+/// How many GPUs a requirement asks for.
+pub(super) fn gpus(requirement: &pb::ResourceRequirement) -> Result<u32, ApiError> {
+    let kind = requirement.r#type();
+    if kind != pb::ResourceType::Gpu {
+        return Err(unsupported(&format!("A resourceRequirement of type {}", kind.aws_name())));
+    }
+    let value = requirement.value();
+    if value == "ALL" || requirement.sharing_strategy.is_some() {
+        return Err(unsupported("A GPU requirement other than a number of GPUs"));
+    }
+    let wrong = || ApiError::invalid(format!("The number of GPUs must be above 0, is '{value}'."));
+    value.parse().ok().filter(|count| *count > 0).ok_or_else(wrong)
+}
+
+fn check_network(
+    network: Option<&pb::NetworkConfiguration>,
+    mode: pb::NetworkMode,
+    launch_type: pb::LaunchType,
+) -> Result<(), ApiError> {
+    let given = network.and_then(|network| network.awsvpc_configuration.as_ref());
+    match (mode == pb::NetworkMode::Awsvpc, given) {
+        (true, Some(given)) => check_awsvpc(given, launch_type),
+        (true, None) => Err(ApiError::invalid(
+            "Network Configuration must be provided when networkMode 'awsvpc' is specified.",
+        )),
+        (false, Some(_)) => Err(ApiError::invalid(
+            "Network Configuration is not valid for the given networkMode of this task definition.",
+        )),
+        (false, None) => Ok(()),
+    }
+}
+
+fn check_awsvpc(given: &pb::AwsVpcConfiguration, launch_type: pb::LaunchType) -> Result<(), ApiError> {
+    member::<pb::AssignPublicIp>("assignPublicIp", given.assign_public_ip)?;
+    // With FARGATE nearly everybody asks for one, to reach the world. Tasks do that here without.
+    if given.assign_public_ip() == pb::AssignPublicIp::Enabled && launch_type != pb::LaunchType::Fargate {
+        return Err(ApiError::invalid("Assign public IP is not supported for this launch type."));
+    }
+    if given.subnets.is_empty() {
+        return Err(ApiError::invalid("subnets can not be empty."));
+    }
+    if given.subnets.len() > SUBNETS {
+        return Err(ApiError::invalid(format!("At most {SUBNETS} subnets are allowed.")));
+    }
+    if given.security_groups.len() > SECURITY_GROUPS {
+        return Err(ApiError::invalid(format!("At most {SECURITY_GROUPS} security groups are allowed.")));
+    }
+    Ok(())
+}
+
+/// What registers fine, is no matter of attributes, and would not be honoured by any instance.
+fn check_runnable(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
+    let requirements = definition.container_definitions.iter().flat_map(|one| &one.resource_requirements);
+    requirements.map(gpus).try_fold(0, |_, count| count.map(|_| 0))?;
+    let trusted = definition.trusted_execution_configuration.as_ref();
+    match trusted.map(|trusted| trusted.isolation_mode()) {
+        None | Some(pb::IsolationMode::Unspecified | pb::IsolationMode::Shared) => {}
+        // Who asks for a sandbox is not to run without one.
+        Some(mode) => return Err(unsupported(&format!("The isolationMode {}", mode.aws_name()))),
+    }
+    let system = definition.runtime_platform.map(|platform| platform.operating_system_family());
+    match system {
+        None | Some(pb::OsFamily::Unspecified | pb::OsFamily::Linux) => Ok(()),
+        Some(system) => Err(unsupported(&format!("The operatingSystemFamily {}", system.aws_name()))),
+    }
+}

@@ -1,0 +1,124 @@
+//! Services: what may be asked of them.
+//!
+//! What a service cannot be given yet (load balancers, service discovery, …) is refused, never left
+//! out without a word: a service that quietly lacks half of what it was asked for is worse than none.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::command::Command;
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::core::{enums, page};
+use crate::ecs::limits::SERVICES_PER_DESCRIBE;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::view::name;
+use crate::servicediscovery::{self, Change};
+use crate::state::State;
+use crate::validate::{Accepted, Found, Listed, check_names};
+
+pub use create::create;
+pub(crate) use update::deploy;
+pub use update::update;
+
+pub(super) mod connect;
+pub mod create;
+mod daemon;
+mod deployment;
+mod hook;
+pub(super) mod load_balancer;
+mod rebalancing;
+pub(super) mod registry;
+mod strategy;
+mod unsupported;
+pub mod update;
+
+/// Entries of a page of ListServices when the request does not say. Source: ECS API.
+const LIST_RESULTS: usize = 10;
+
+/// DeleteService. Deleting what is DRAINING or INACTIVE already is admitted and changes nothing.
+pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<ServiceKey> {
+    let service = find(request.cluster.as_deref(), request.service.as_deref(), view)?;
+    // Nobody can scale a DAEMON service to zero.
+    let is_wanted =
+        service.status == ServiceStatus::Active && service.desired_count > 0 && !service.is_daemon();
+    if is_wanted && !request.force() {
+        return Err(ApiError::invalid("The service cannot be stopped while it is scaled above 0."));
+    }
+    // The names by which others reached it go with it.
+    let own = view.discovery().names().filter(|name| name.owner.as_ref() == Some(&service.key));
+    let names =
+        own.map(|name| servicediscovery::validate::command(Change::DeleteName(name.id.clone()), None));
+    let command = connect::together(names.collect(), Command::DeleteService(service.key.clone()));
+    Ok((service.key.clone(), command))
+}
+
+/// DescribeServices.
+pub fn describe<'a>(request: &pb::DescribeServicesRequest, view: &'a State) -> Found<'a, Arc<Service>> {
+    let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
+    enums::members::<pb::ServiceField>("include", &request.include)?;
+    check_names("Services", &request.services, SERVICES_PER_DESCRIBE)?;
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    for reference in &request.services {
+        let key = name::service(reference, cluster, view)?;
+        if !keys.insert(key.clone()) {
+            return Err(ApiError::invalid(format!("Services cannot contain duplicates: {reference}.")));
+        }
+        match view.service(&key) {
+            Some(service) => found.push(service),
+            None => failures.push(crate::validate::failure(view.scope().service(&key), "MISSING", None)),
+        }
+    }
+    Ok((found, failures))
+}
+
+/// ListServices: the ACTIVE ones.
+pub fn list(request: &pb::ListServicesRequest, view: &State) -> Listed<ServiceKey> {
+    let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
+    let launch_type = enums::member::<pb::LaunchType>("launchType", request.launch_type)?;
+    let scheduling =
+        enums::member::<pb::SchedulingStrategy>("schedulingStrategy", request.scheduling_strategy)?;
+    let management = enums::member::<pb::ResourceManagementType>(
+        "resourceManagementType",
+        request.resource_management_type,
+    )?;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
+    let matches = |service: &&Arc<Service>| {
+        service.status == ServiceStatus::Active
+            && launch_type.is_none_or(|wanted| service.spec.launch_type() == wanted)
+            && scheduling.is_none_or(|wanted| service.spec.scheduling_strategy() == wanted)
+            && management.is_none_or(|wanted| wanted == pb::ResourceManagementType::Customer)
+    };
+    let services = view.services_after(cluster, bounds.after_name());
+    let keys = services.filter(matches).map(|service| service.key.clone());
+    Ok(bounds.take(keys, |key| key.name.to_string()))
+}
+
+/// The service that a call is about, whatever its status.
+pub(crate) fn find<'a>(
+    cluster: Option<&str>,
+    service: Option<&str>,
+    view: &'a State,
+) -> Result<&'a Arc<Service>, ApiError> {
+    let cluster = &name::active_cluster(cluster, view)?.name;
+    let reference = service.filter(|text| !text.is_empty());
+    let reference = reference.ok_or_else(|| ApiError::invalid("Service can not be blank."))?;
+    view.service(&name::service(reference, cluster, view)?).ok_or_else(ApiError::service_not_found)
+}
+
+/// ListServicesByNamespace: the ACTIVE ones of all clusters that take part in it.
+pub fn list_by_namespace(request: &pb::ListServicesByNamespaceRequest, view: &State) -> Listed<ServiceKey> {
+    if request.namespace().is_empty() {
+        return Err(ApiError::invalid("Namespace can not be blank."));
+    }
+    let arn = connect::find_namespace(request.namespace(), view)?.arn(view.scope());
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
+    let is_in = |service: &&Arc<Service>| {
+        service.status == ServiceStatus::Active && service.namespace() == Some(arn.as_str())
+    };
+    let keys = view.services().filter(is_in).map(|service| service.key.clone());
+    Ok(bounds.cut(keys, page::Order::Ascending, ToString::to_string))
+}

@@ -1,0 +1,233 @@
+//! Service Connect: what a service may ask for.
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::{ClusterName, ServiceKey};
+use crate::ecs::task_definition::TaskDefinition;
+use crate::servicediscovery::validate::{command, id, is_domain};
+use crate::servicediscovery::view::alias;
+use crate::servicediscovery::view::connect::{RANGE, discovery_name, free_address, port};
+use crate::servicediscovery::{Change, Name, Namespace, Tables, next_of};
+use crate::state::State;
+use crate::validate::{Admission, unsupported};
+
+/// Source: ECS API, `ServiceConnectService`.
+const NAME_LENGTH: usize = 64;
+const ALIASES: usize = 1;
+/// Network aliases of one service, over all its networks. Every agent receives them.
+const NETWORK_ALIASES: usize = 250;
+/// Source: RFC 1035, section 2.3.4.
+const DOMAIN_LENGTH: usize = 255;
+
+/// What was asked for, as it is kept, and the names that it needs.
+#[derive(Default)]
+pub(super) struct Connected {
+    pub(super) configuration: Option<pb::ServiceConnectConfiguration>,
+    pub(super) names: Vec<Command>,
+}
+
+/// Refuses what could not be obeyed.
+pub(super) fn check(
+    given: Option<&pb::ServiceConnectConfiguration>,
+    (key, definition): (&ServiceKey, Option<&TaskDefinition>),
+    view: &State,
+    admission: &mut Admission,
+) -> Result<Connected, ApiError> {
+    let Some(given) = given else { return Ok(Connected::default()) };
+    if !given.enabled() {
+        let off = pb::ServiceConnectConfiguration { enabled: Some(false), ..Default::default() };
+        return Ok(Connected { configuration: Some(off), names: Vec::new() });
+    }
+    let Some(definition) = definition else {
+        return Err(unsupported("serviceConnectConfiguration of a service with task sets"));
+    };
+    if given.access_log_configuration.is_some() {
+        return Err(unsupported("accessLogConfiguration of serviceConnectConfiguration"));
+    }
+    let namespace = namespace(given.namespace(), &key.cluster, view)?;
+    let mut names = Vec::new();
+    // Each of them has an address that none of the others may get.
+    let mut tables = view.discovery().clone();
+    for one in &given.services {
+        check_one(one, definition)?;
+        check_tls(one.tls.as_ref(), view)?;
+        if let Some(name) = name(one, key, (namespace, &tables), admission)? {
+            tables = tables.with(name.clone());
+            names.push(command(Change::PutName(Box::new(name)), None));
+        }
+    }
+    if !given.network_aliases.is_empty() {
+        check_aliases(&given.network_aliases, definition)?;
+        let holder =
+            pb::ServiceConnectService { discovery_name: Some(alias::holder(key)), ..Default::default() };
+        let made = name(&holder, key, (namespace, &tables), admission)?;
+        names.extend(made.map(|name| command(Change::PutName(Box::new(name)), None)));
+    }
+    let configuration =
+        pb::ServiceConnectConfiguration { namespace: Some(namespace.arn(view.scope())), ..given.clone() };
+    Ok(Connected { configuration: Some(configuration), names })
+}
+
+/// The namespace of a name or an ARN, or that of the cluster.
+fn namespace<'a>(given: &str, cluster: &ClusterName, view: &'a State) -> Result<&'a Namespace, ApiError> {
+    let defaults = view.cluster(cluster).and_then(|cluster| cluster.spec.service_connect_defaults.as_ref());
+    let default = defaults.map(pb::ClusterServiceConnectDefaults::namespace).unwrap_or_default();
+    let reference = if given.is_empty() { default } else { given };
+    if reference.is_empty() {
+        let text =
+            "namespace of serviceConnectConfiguration can not be blank: the cluster has no default one.";
+        return Err(ApiError::invalid(text));
+    }
+    find_namespace(reference, view)
+}
+
+/// The namespace of a name or an ARN.
+pub(crate) fn find_namespace<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiError> {
+    let is_it = |known: &&Namespace| known.name == reference || known.arn(view.scope()) == reference;
+    let found = view.discovery().namespaces().find(is_it);
+    found.ok_or_else(|| {
+        ApiError::new(Exception::NamespaceNotFound, format!("Namespace not found: {reference}."))
+    })
+}
+
+/// The port of a container that has a name in its definition, and the container's own.
+pub(crate) fn tcp_port<'a>(
+    definition: &'a TaskDefinition,
+    name: &str,
+) -> Result<(&'a str, &'a pb::PortMapping), ApiError> {
+    let Some((container, mapping)) = port(definition, name) else {
+        let text =
+            format!("The task definition has no port mapping with the name {name:?}, which portName wants.");
+        return Err(ApiError::invalid(text));
+    };
+    if mapping.protocol() == pb::TransportProtocol::Udp || mapping.container_port.is_none() {
+        return Err(ApiError::invalid(format!("The port mapping {name} is not one TCP port.")));
+    }
+    Ok((container, mapping))
+}
+
+fn check_aliases(given: &[pb::NetworkAliases], definition: &TaskDefinition) -> Result<(), ApiError> {
+    if definition.definition.network_mode() != pb::NetworkMode::Awsvpc {
+        return Err(ApiError::invalid("networkAliases need the network mode awsvpc."));
+    }
+    if given.iter().map(|one| one.names.len().max(1)).sum::<usize>() > NETWORK_ALIASES {
+        return Err(ApiError::invalid(format!("networkAliases can have at most {NETWORK_ALIASES} names.")));
+    }
+    if given.iter().any(|one| !(1..=DOMAIN_LENGTH).contains(&one.security_group().len())) {
+        return Err(ApiError::invalid(
+            "Each item of networkAliases needs the id or name of a securityGroup.",
+        ));
+    }
+    match given.iter().flat_map(|one| &one.names).find(|name| name.len() > DOMAIN_LENGTH || !is_domain(name))
+    {
+        Some(name) => Err(ApiError::invalid(format!("The network alias {name:?} is not a valid DNS name."))),
+        None => Ok(()),
+    }
+}
+
+fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> Result<(), ApiError> {
+    tcp_port(definition, given.port_name())?;
+    let discovery_name = discovery_name(given);
+    if discovery_name.len() > NAME_LENGTH || !is_domain(discovery_name) {
+        let text = format!(
+            "discoveryName {discovery_name:?} has at most {NAME_LENGTH} letters, digits, hyphens and underscores."
+        );
+        return Err(ApiError::invalid(text));
+    }
+    if given.client_aliases.len() > ALIASES {
+        return Err(ApiError::invalid(format!("clientAliases can have at most {ALIASES} items.")));
+    }
+    for alias in &given.client_aliases {
+        let port = alias.port.unwrap_or(0);
+        if !(1..=i32::from(u16::MAX)).contains(&port) {
+            return Err(ApiError::invalid(format!(
+                "port of clientAliases is between 1 and 65535, not {port}."
+            )));
+        }
+        if !alias.dns_name().is_empty() && !is_domain(alias.dns_name()) {
+            return Err(ApiError::invalid(format!(
+                "dnsName {:?} is no name that can be asked for.",
+                alias.dns_name()
+            )));
+        }
+        let header = alias.test_traffic_rules.as_ref().map(|rules| rules.header.clone().unwrap_or_default());
+        if header.is_some_and(|header| header.name().is_empty()) {
+            return Err(ApiError::invalid("testTrafficRules of clientAliases need the name of a header."));
+        }
+    }
+    let timeout = given.timeout.unwrap_or_default();
+    if timeout.idle_timeout_seconds() < 0 || timeout.per_request_timeout_seconds() < 0 {
+        return Err(ApiError::invalid("A timeout of serviceConnectConfiguration must not be negative."));
+    }
+    if given.ingress_port_override.is_some() {
+        return Err(unsupported("ingressPortOverride, as there is no proxy in the task,"));
+    }
+    Ok(())
+}
+
+/// Certificates are those of the deployment's own authority, and their keys are kept nowhere.
+fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -> Result<(), ApiError> {
+    let Some(given) = given else { return Ok(()) };
+    if given.kms_key.is_some() {
+        return Err(unsupported("kmsKey of tls, as keys of certificates are kept nowhere,"));
+    }
+    let own = view.scope().authority();
+    let issuer = given.issuer_certificate_authority.as_ref();
+    match issuer.map(pb::ServiceConnectTlsCertificateAuthority::aws_pca_authority_arn) {
+        None => {
+            Err(ApiError::invalid("tls of serviceConnectConfiguration needs an issuerCertificateAuthority."))
+        }
+        Some(arn) if arn.is_empty() || arn == own => Ok(()),
+        Some(arn) => Err(ApiError::invalid(format!(
+            "There is no certificate authority {arn}. Certificates for tls are issued by {own}."
+        ))),
+    }
+}
+
+/// The name that is to be made for it; nothing where the service has it already.
+fn name(
+    given: &pb::ServiceConnectService,
+    key: &ServiceKey,
+    (namespace, tables): (&Namespace, &Tables),
+    admission: &mut Admission,
+) -> Result<Option<Name>, ApiError> {
+    let discovery_name = discovery_name(given);
+    let known = tables.names_in(&namespace.id).find(|known| known.name == discovery_name);
+    let is_own = |known: &Name| known.owner.as_ref() == Some(key);
+    match known {
+        Some(known) if is_own(known) => return Ok(None),
+        // Another service gave it up.
+        Some(known) if known.owner.is_none() && known.endpoint.is_some() => {
+            return Ok(Some(Name { owner: Some(key.clone()), ..next_of(known) }));
+        }
+        Some(_) => {
+            let text =
+                format!("discoveryName {discovery_name} is taken in the namespace {}.", namespace.name);
+            return Err(ApiError::invalid(text));
+        }
+        None => {}
+    }
+    let endpoint = free_address(tables, &format!("{discovery_name}.{}", namespace.name));
+    let endpoint = endpoint.ok_or_else(|| {
+        let text = format!("The Service Connect IP range {RANGE} is exhausted.");
+        ApiError::new(Exception::LimitExceeded, text)
+    })?;
+    Ok(Some(Name {
+        id: id("srv", &mut admission.ids),
+        name: discovery_name.to_owned(),
+        namespace: namespace.id.clone(),
+        is_checked: true,
+        created_at: admission.now,
+        owner: Some(key.clone()),
+        endpoint: Some(endpoint),
+        generation: 1,
+        ..Name::default()
+    }))
+}
+
+/// The command, in one entry with the names that it needs.
+pub(crate) fn together(names: Vec<Command>, command: Command) -> Command {
+    if names.is_empty() { command } else { Command::Together(names.into_iter().chain([command]).collect()) }
+}

@@ -1,0 +1,90 @@
+//! The load balancers of a service: which containers get requests, and from which target groups.
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::core::error::ApiError;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::elbv2::validate::target_group;
+use crate::servicediscovery::view::alias;
+use crate::state::State;
+use crate::validate::unsupported;
+
+/// Source: ECS API, `CreateService.loadBalancers`.
+const MOST: usize = 5;
+/// A Compose service has one target group for each published port.
+const MOST_WITH_ALIASES: usize = 250;
+
+/// Refuses what could not be obeyed.
+pub(crate) fn check(
+    given: &[pb::LoadBalancer],
+    definition: &TaskDefinition,
+    view: &State,
+) -> Result<(), ApiError> {
+    if given.len() > MOST {
+        return Err(ApiError::invalid(format!("load balancers can have at most {MOST} items.")));
+    }
+    given.iter().try_for_each(|one| check_one(one, definition, view))
+}
+
+/// A service without a task definition of its own has task sets, and those have the load balancers.
+pub(super) fn check_service(
+    given: &[pb::LoadBalancer],
+    connect: Option<&pb::ServiceConnectConfiguration>,
+    definition: Option<&TaskDefinition>,
+    view: &State,
+) -> Result<(), ApiError> {
+    match definition {
+        Some(definition) if !alias::of(connect).is_empty() && given.len() <= MOST_WITH_ALIASES => {
+            given.iter().try_for_each(|one| check_one(one, definition, view))
+        }
+        Some(definition) => check(given, definition, view),
+        None if given.is_empty() => Ok(()),
+        None => Err(ApiError::invalid(
+            "loadBalancers belong to the task sets of a service with the deployment controller EXTERNAL, not to the service.",
+        )),
+    }
+}
+
+fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State) -> Result<(), ApiError> {
+    if !given.load_balancer_name().is_empty() {
+        return Err(unsupported("A Classic Load Balancer"));
+    }
+    let arn = given.target_group_arn();
+    let group = target_group::find(arn, view).map_err(|error| ApiError::invalid(error.message))?;
+    if view.elb().users(arn).next().is_none() {
+        let text =
+            format!("The target group with targetGroupArn {arn} does not have an associated load balancer.");
+        return Err(ApiError::invalid(text));
+    }
+    let message = &definition.definition;
+    let has_address = message.network_mode() == pb::NetworkMode::Awsvpc;
+    if has_address != (group.spec.target_type() == "ip") {
+        let text = format!(
+            "The provided target group {arn} has target type {}, which is incompatible with the network mode of the task definition: \
+             awsvpc needs ip, and the others need instance.",
+            group.spec.target_type()
+        );
+        return Err(ApiError::invalid(text));
+    }
+    let name = given.container_name();
+    let container = message.container_definitions.iter().find(|container| container.name() == name);
+    let container = container.ok_or_else(|| {
+        ApiError::invalid(format!("The container {name} does not exist in the task definition."))
+    })?;
+    let port = given.container_port();
+    let protocol = group.spec.protocol();
+    if protocol == "TCP_UDP" && !has_address {
+        // Both would have to get the same port of the host.
+        return Err(unsupported("A target group for TCP_UDP with another network mode than awsvpc"));
+    }
+    let fits = |mapping: &pb::PortMapping| {
+        let is_udp = mapping.protocol() == pb::TransportProtocol::Udp;
+        mapping.container_port == Some(port) && (is_udp || protocol != "UDP")
+    };
+    if !container.port_mappings.iter().any(fits) {
+        return Err(ApiError::invalid(format!(
+            "The container {name} did not have a container port {port} defined."
+        )));
+    }
+    Ok(())
+}

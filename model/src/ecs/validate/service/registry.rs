@@ -1,0 +1,77 @@
+//! The names under which the tasks of a service are found.
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::core::error::ApiError;
+use crate::ecs::task_definition::TaskDefinition;
+use crate::state::State;
+
+/// Source: ECS API, `CreateService.serviceRegistries`.
+const MOST: usize = 1;
+
+/// Refuses what could not be obeyed.
+pub(crate) fn check(
+    given: &[pb::ServiceRegistry],
+    definition: &TaskDefinition,
+    view: &State,
+) -> Result<(), ApiError> {
+    if given.len() > MOST {
+        return Err(ApiError::invalid(format!("service registries can have at most {MOST} items.")));
+    }
+    given.iter().try_for_each(|one| check_one(one, definition, view))
+}
+
+/// As with load balancers, task sets have their own.
+pub(super) fn check_service(
+    given: &[pb::ServiceRegistry],
+    definition: Option<&TaskDefinition>,
+    view: &State,
+) -> Result<(), ApiError> {
+    match definition {
+        Some(definition) => check(given, definition, view),
+        None if given.is_empty() => Ok(()),
+        None => Err(ApiError::invalid(
+            "serviceRegistries belong to the task sets of a service with the deployment controller EXTERNAL, not to the service.",
+        )),
+    }
+}
+
+fn check_one(given: &pb::ServiceRegistry, definition: &TaskDefinition, view: &State) -> Result<(), ApiError> {
+    let refuse = |text: String| Err(ApiError::invalid(text));
+    let arn = given.registry_arn();
+    let Some(name) = view.discovery().registry(arn, view.scope()) else {
+        return refuse(format!("The service registry {arn} does not exist."));
+    };
+    let message = &definition.definition;
+    let has_address = message.network_mode() == pb::NetworkMode::Awsvpc;
+    let (container, container_port) = (given.container_name(), given.container_port());
+    if container.is_empty() != (container_port == 0) {
+        return refuse("containerName and containerPort of a service registry belong together.".to_owned());
+    }
+    if container_port != 0 && given.port() != 0 {
+        return refuse("A service registry has a port, or a containerName and a containerPort.".to_owned());
+    }
+    if container_port == 0 && !has_address {
+        return refuse(
+            "With this network mode a service registry needs a containerName and a containerPort.".to_owned(),
+        );
+    }
+    let needs_port = name.records.as_ref().is_some_and(|records| records.ttls_s.contains_key("SRV"));
+    if needs_port && container_port == 0 && given.port() == 0 {
+        return refuse(format!("The service registry {arn} has SRV records, and needs a port."));
+    }
+    if name.records.as_ref().is_some_and(|records| records.ttls_s.contains_key("CNAME")) {
+        return refuse(format!("The service registry {arn} has a CNAME record, which tasks are not."));
+    }
+    if container_port == 0 {
+        return Ok(());
+    }
+    let found = message.container_definitions.iter().find(|known| known.name() == container);
+    let Some(found) = found else {
+        return refuse(format!("The container {container} does not exist in the task definition."));
+    };
+    if found.port_mappings.iter().any(|mapping| mapping.container_port == Some(container_port)) {
+        return Ok(());
+    }
+    refuse(format!("The container {container} did not have a container port {container_port} defined."))
+}

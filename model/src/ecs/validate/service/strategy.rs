@@ -1,0 +1,174 @@
+//! Deployment strategies: how traffic moves to a new revision, and what a service needs for that.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as pb;
+use pb::DeploymentStrategy as Strategy;
+
+use crate::core::enums::member;
+use crate::core::error::ApiError;
+use crate::ecs::service::settings::DeploymentSettings;
+use crate::ecs::service::shifting::{Shifting, Steps};
+use crate::elbv2::validate::target_group;
+use crate::elbv2::view::weight;
+use crate::state::State;
+use crate::validate::unsupported;
+
+/// Source: ECS API, `LinearConfiguration` and `CanaryConfiguration`. Shares are in thousandths.
+const LINEAR: (f64, f64, i32) = (3.0, 10.0, 6);
+const CANARY: (f64, f64, i32) = (0.1, 5.0, 10);
+/// A day.
+const MOST_MINUTES: i32 = 1_440;
+
+/// Reads the strategy of a deployment configuration over what is in force, which is shown afterwards.
+pub(super) fn parse(
+    given: &pb::DeploymentConfiguration,
+    shown: &mut pb::DeploymentConfiguration,
+) -> Result<Option<Shifting>, ApiError> {
+    if let Some(strategy) = member::<Strategy>("deploymentConfiguration.strategy", given.strategy)? {
+        shown.strategy = Some(strategy.into());
+    }
+    let strategy = shown.strategy();
+    let (is_linear, is_canary) = (strategy == Strategy::Linear, strategy == Strategy::Canary);
+    for (is_given, fits, what) in [
+        (
+            given.linear_configuration.is_some(),
+            is_linear,
+            "linearConfiguration goes with the strategy LINEAR",
+        ),
+        (
+            given.canary_configuration.is_some(),
+            is_canary,
+            "canaryConfiguration goes with the strategy CANARY",
+        ),
+    ] {
+        if is_given && !fits {
+            return Err(ApiError::invalid(format!("{what}, and not with {}.", name(strategy))));
+        }
+    }
+    if matches!(strategy, Strategy::Rolling | Strategy::Unspecified) {
+        if given.bake_time_in_minutes() != 0 {
+            return Err(unsupported("bakeTimeInMinutes with the strategy ROLLING"));
+        }
+        (shown.linear_configuration, shown.canary_configuration) = (None, None);
+        shown.bake_time_in_minutes = Some(0);
+        return Ok(None);
+    }
+    if given.early_success_criteria.is_some_and(|early| early.enable()) {
+        return Err(ApiError::invalid("earlySuccessCriteria goes with the strategy ROLLING."));
+    }
+    let bake = minutes("bakeTimeInMinutes", given.bake_time_in_minutes, shown.bake_time_in_minutes())?;
+    shown.bake_time_in_minutes = Some(bake);
+    let before = shown.linear_configuration.take().filter(|_| is_linear);
+    shown.linear_configuration = is_linear.then(|| given.linear_configuration.or(before).unwrap_or_default());
+    let before = shown.canary_configuration.take().filter(|_| is_canary);
+    shown.canary_configuration = is_canary.then(|| given.canary_configuration.or(before).unwrap_or_default());
+    let steps = if let Some(linear) = &mut shown.linear_configuration {
+        let percent = linear.step_percent.get_or_insert(LINEAR.1);
+        let share = share("stepPercent", *percent, LINEAR.0)?;
+        let pause = minutes("stepBakeTimeInMinutes", linear.step_bake_time_in_minutes, LINEAR.2)?;
+        linear.step_bake_time_in_minutes = Some(pause);
+        Steps::Linear { share, pause: duration(pause) }
+    } else if let Some(canary) = &mut shown.canary_configuration {
+        let percent = canary.canary_percent.get_or_insert(CANARY.1);
+        let share = share("canaryPercent", *percent, CANARY.0)?;
+        let pause = minutes("canaryBakeTimeInMinutes", canary.canary_bake_time_in_minutes, CANARY.2)?;
+        canary.canary_bake_time_in_minutes = Some(pause);
+        Steps::Canary { share, pause: duration(pause) }
+    } else {
+        Steps::AtOnce
+    };
+    Ok(Some(Shifting { steps, bake: duration(bake) }))
+}
+
+fn name(strategy: Strategy) -> &'static str {
+    match strategy {
+        Strategy::Rolling | Strategy::Unspecified => "ROLLING",
+        Strategy::BlueGreen => "BLUE_GREEN",
+        Strategy::Linear => "LINEAR",
+        Strategy::Canary => "CANARY",
+    }
+}
+
+fn duration(minutes: i32) -> Duration {
+    Duration::from_secs(u64::try_from(minutes).unwrap_or(0) * 60)
+}
+
+fn minutes(name: &str, given: Option<i32>, otherwise: i32) -> Result<i32, ApiError> {
+    let minutes = given.unwrap_or(otherwise);
+    if (0..=MOST_MINUTES).contains(&minutes) {
+        return Ok(minutes);
+    }
+    Err(ApiError::invalid(format!("{name} is between 0 and {MOST_MINUTES}, not {minutes}.")))
+}
+
+/// Thousandths, which is as fine as it goes.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is within its bounds")]
+fn share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
+    let share = (percent * 10.0).round();
+    if (least..=100.0).contains(&percent) && (share / 10.0 - percent).abs() < 1e-6 {
+        return Ok(share as u32);
+    }
+    Err(ApiError::invalid(format!(
+        "{name} is a multiple of 0.1 between {least:.1} and 100.0, not {percent}."
+    )))
+}
+
+/// Whether a service has what its strategy needs: two target groups of each load balancer, and rules between them.
+pub(super) fn check(spec: &pb::Service, settings: &DeploymentSettings, view: &State) -> Result<(), ApiError> {
+    for balancer in &spec.load_balancers {
+        if let Some(advanced) = &balancer.advanced_configuration {
+            check_pair(balancer.target_group_arn(), advanced, view)?;
+        }
+    }
+    if settings.shifting.is_none() {
+        return Ok(());
+    }
+    let strategy = spec.deployment_configuration.as_ref().map_or(Strategy::Unspecified, |it| it.strategy());
+    let strategy = name(strategy);
+    if spec.scheduling_strategy() == pb::SchedulingStrategy::Daemon {
+        return Err(ApiError::invalid(format!("The strategy {strategy} goes with REPLICA services alone.")));
+    }
+    let connected = spec.service_connect_configuration.as_ref().filter(|connect| connect.enabled());
+    let has_names = connected.is_some_and(|connect| !connect.services.is_empty());
+    if (spec.load_balancers.is_empty() && !has_names)
+        || spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_none())
+    {
+        return Err(ApiError::invalid(format!(
+            "The strategy {strategy} needs loadBalancers, each with an advancedConfiguration that names alternateTargetGroupArn and \
+             productionListenerRule, or a port that others reach by Service Connect."
+        )));
+    }
+    Ok(())
+}
+
+fn check_pair(own: &str, advanced: &pb::AdvancedConfiguration, view: &State) -> Result<(), ApiError> {
+    let other = advanced.alternate_target_group_arn();
+    let invalid = |text: String| ApiError::invalid(text);
+    let group = |arn| target_group::find(arn, view).map_err(|error| invalid(error.message));
+    let (first, second) = (group(own)?, group(other)?);
+    if own == other {
+        return Err(invalid(
+            "alternateTargetGroupArn has to be another target group than targetGroupArn.".into(),
+        ));
+    }
+    for (what, one, another) in [
+        ("target type", first.spec.target_type(), second.spec.target_type()),
+        ("protocol", first.spec.protocol(), second.spec.protocol()),
+    ] {
+        if one != another {
+            return Err(invalid(format!(
+                "The two target groups of advancedConfiguration need the same {what}, not {one} and {another}."
+            )));
+        }
+    }
+    let rules = [advanced.production_listener_rule(), advanced.test_listener_rule()];
+    for (at, rule) in rules.into_iter().enumerate().filter(|(at, rule)| *at == 0 || !rule.is_empty()) {
+        let name = ["productionListenerRule", "testListenerRule"][at];
+        weight::share(view, rule, [own, other]).map_err(|reason| invalid(format!("{name}: {reason}.")))?;
+    }
+    if rules[0] == rules[1] {
+        return Err(invalid("testListenerRule has to be another rule than productionListenerRule.".into()));
+    }
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! Tasks: what may be asked of them.
+
+use std::sync::Arc;
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::command::{Command, RefusedTask};
+use crate::core::error::ApiError;
+use crate::core::id::{ClusterName, TaskId};
+use crate::core::limits::NAMES_PER_DESCRIBE;
+use crate::core::{enums, page};
+use crate::ecs::command::StopTasks;
+use crate::ecs::placement::refusal::Refusal;
+use crate::ecs::task::{DesiredStatus, StopCode, Task};
+use crate::ecs::view::name;
+use crate::state::{State, TaskSet};
+use crate::validate::{Accepted, Found, Listed, check_names, unsupported};
+
+pub(crate) use start::with_placement;
+pub use start::{Start, run, start};
+
+mod overrides;
+mod queue;
+pub mod start;
+mod template;
+mod token;
+
+/// Source: ECS API, `StopTask.reason`; what fits into an event.
+const REASON_LENGTH: usize = 1024;
+
+/// The failures to answer with for a task that did not fit any more when its command was applied.
+pub fn refusal(cluster: &ClusterName, refused: &RefusedTask, view: &State) -> Vec<pb::Failure> {
+    let arn = view.instance_arn(refused.instance, cluster);
+    let failure = Refusal { instance: refused.instance, reasons: refused.reasons.clone() }.failure();
+    vec![crate::validate::failure(arn, failure.reason, Some(&failure.detail))]
+}
+
+/// StopTask. Stopping what should stop already is admitted and changes nothing.
+pub fn stop(request: &pb::StopTaskRequest, view: &State) -> Accepted<TaskId> {
+    let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
+    let id = name::task(request.task(), cluster, view)?;
+    let found = view.task(id).filter(|task| task.cluster == *cluster);
+    let task = found.ok_or_else(|| ApiError::invalid("The referenced task was not found."))?;
+    let reason = request.reason.as_deref().filter(|text| !text.is_empty()).unwrap_or("Task stopped by user");
+    if reason.chars().count() > REASON_LENGTH {
+        return Err(ApiError::invalid(format!("reason must have at most {REASON_LENGTH} characters.")));
+    }
+    let command = StopTasks {
+        service: None,
+        // One that ends by itself keeps its reason.
+        tasks: Vec::from_iter((task.shown_desired() == DesiredStatus::Running).then_some(id)),
+        code: StopCode::UserInitiated,
+        reason: reason.to_owned(),
+    };
+    Ok((id, Command::StopTasks(command)))
+}
+
+/// DescribeTasks.
+pub fn describe<'a>(request: &pb::DescribeTasksRequest, view: &'a State) -> Found<'a, Arc<Task>> {
+    let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
+    enums::members::<pb::TaskField>("include", &request.include)?;
+    check_names("Tasks", &request.tasks, NAMES_PER_DESCRIBE)?;
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for reference in &request.tasks {
+        let id = name::task(reference, cluster, view)?;
+        match view.task(id).filter(|task| task.cluster == *cluster) {
+            Some(task) => found.push(task),
+            None => failures.push(crate::validate::failure(view.scope().task(cluster, id), "MISSING", None)),
+        }
+    }
+    Ok((found, failures))
+}
+
+/// ListTasks: those that should run, unless the stopped ones are asked for.
+pub fn list(request: &pb::ListTasksRequest, view: &State) -> Listed<TaskId> {
+    let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
+    let filter = Filter::parse(request, cluster, view)?;
+    let tasks = view.tasks_after(filter.smallest_set(cluster), bounds.after()?);
+    let ids = tasks.filter(|task| task.cluster == *cluster && filter.admits(task)).map(|task| task.id);
+    Ok(bounds.take(ids, TaskId::to_string))
+}
+
+/// How a task was launched.
+fn launch_type(task: &Task) -> pb::LaunchType {
+    let said = task.spec.as_ref().and_then(|spec| spec.to_owned_message().launch_type);
+    said.and_then(|kind| pb::LaunchType::try_from(kind).ok()).unwrap_or(pb::LaunchType::Ec2)
+}
+
+/// What ListTasks filters by.
+struct Filter<'a> {
+    /// `None`: no task has the status asked for.
+    desired: Option<DesiredStatus>,
+    instance: Option<crate::core::id::InstanceId>,
+    service: Option<crate::core::id::ServiceKey>,
+    family: Option<&'a str>,
+    started_by: Option<&'a str>,
+    launch_type: Option<pb::LaunchType>,
+}
+
+// === impl Filter ===
+
+impl<'a> Filter<'a> {
+    fn parse(
+        request: &'a pb::ListTasksRequest,
+        cluster: &ClusterName,
+        view: &State,
+    ) -> Result<Self, ApiError> {
+        fn given(text: Option<&String>) -> Option<&str> {
+            text.map(String::as_str).filter(|text| !text.is_empty())
+        }
+        if given(request.daemon_name.as_ref()).is_some() {
+            return Err(unsupported("daemonName"));
+        }
+        let desired = match enums::member("desiredStatus", request.desired_status)? {
+            None | Some(pb::DesiredStatus::Running | pb::DesiredStatus::Unspecified) => {
+                Some(DesiredStatus::Running)
+            }
+            Some(pb::DesiredStatus::Stopped) => Some(DesiredStatus::Stopped),
+            Some(pb::DesiredStatus::Pending) => None,
+        };
+        let launch_type = enums::member::<pb::LaunchType>("launchType", request.launch_type)?;
+        let instance = given(request.container_instance.as_ref());
+        let instance = instance.map(|reference| name::instance(reference, cluster, view)).transpose()?;
+        let service = given(request.service_name.as_ref());
+        let service = service.map(|reference| name::service(reference, cluster, view)).transpose()?;
+        if service.as_ref().is_some_and(|key| view.service(key).is_none()) {
+            return Err(ApiError::service_not_found());
+        }
+        let filter = Self {
+            desired,
+            instance,
+            service,
+            family: given(request.family.as_ref()),
+            started_by: given(request.started_by.as_ref()),
+            launch_type,
+        };
+        let others = filter.instance.is_some() || filter.service.is_some() || filter.family.is_some();
+        if filter.started_by.is_some() && others {
+            let message = "startedBy cannot be used together with containerInstance, family or serviceName.";
+            return Err(ApiError::invalid(message));
+        }
+        Ok(filter)
+    }
+
+    /// The smallest set that an index has and that all matches are in.
+    fn smallest_set<'b>(&'b self, cluster: &'b ClusterName) -> TaskSet<'b> {
+        match (&self.service, self.instance) {
+            (Some(service), _) => TaskSet::Service(service),
+            (None, Some(instance)) => TaskSet::Instance(instance),
+            (None, None) => TaskSet::Cluster(cluster),
+        }
+    }
+
+    fn admits(&self, task: &Task) -> bool {
+        self.launch_type.is_none_or(|kind| kind == launch_type(task))
+            && self.desired == Some(task.shown_desired())
+            && self.instance.is_none_or(|instance| task.instance == instance)
+            && self.family.is_none_or(|family| task.definition.family.as_str() == family)
+            && self.started_by.is_none_or(|started_by| task.started_by.as_deref() == Some(started_by))
+    }
+}

@@ -1,0 +1,209 @@
+//! What all tasks of one RunTask or StartTask have in common.
+
+use std::sync::Arc;
+
+use berth_proto::ecs::v1 as pb;
+
+use super::overrides;
+use crate::core::enums;
+use crate::core::error::ApiError;
+use crate::core::id::{ClusterName, InstanceId, TaskId};
+use crate::core::tag::{self, Tag};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::ec2::network::Membership;
+use crate::ecs::placement::{Decision, PlacementRules};
+use crate::ecs::resource::Requirements;
+use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task, tags};
+use crate::ecs::task_definition::{Facts, TaskDefinition};
+use crate::ecs::validate::launch::{self, Launch};
+use crate::ecs::validate::task_definition::size::is_fargate_size;
+use crate::ecs::view::{fargate, name};
+use crate::state::State;
+use crate::validate::Admission;
+use crate::volume::{self, Attachment, Claim, Source, task_volume_name};
+
+const GROUP_LENGTH: usize = 255;
+const REFERENCE_LENGTH: usize = 1024;
+
+/// Members that RunTask and StartTask share.
+pub(super) struct Call<'a> {
+    pub(super) task_definition: Option<&'a str>,
+    pub(super) launch: Launch<'a>,
+    pub(super) group: Option<&'a str>,
+    pub(super) started_by: Option<&'a str>,
+    /// Most characters of `started_by`.
+    pub(super) started_by_length: usize,
+    pub(super) reference_id: Option<&'a str>,
+    pub(super) overrides: Option<&'a pb::TaskOverride>,
+    pub(super) tags: &'a [pb::Tag],
+    pub(super) propagate_tags: Option<i32>,
+    pub(super) managed_tags: Option<bool>,
+    pub(super) execute_command: Option<bool>,
+    pub(super) volumes: &'a [pb::TaskVolumeConfiguration],
+    pub(super) constraints: &'a [pb::PlacementConstraint],
+    pub(super) strategy: &'a [pb::PlacementStrategy],
+}
+
+/// A task but for its id and its instance.
+pub(super) struct Template<'a> {
+    pub(super) cluster: &'a ClusterName,
+    /// Those of the definition with the overrides over them.
+    pub(super) facts: Facts,
+    pub(super) needs: Requirements,
+    pub(super) group: Arc<str>,
+    /// What the placer is asked for.
+    pub(super) rules: PlacementRules,
+    pub(super) is_fargate: bool,
+    /// How the tasks are divided between providers; empty without.
+    pub(super) providers: Vec<pb::CapacityProviderStrategyItem>,
+    definition: &'a TaskDefinition,
+    started_by: Option<Arc<str>>,
+    overrides: Option<Wire<pb::TaskOverride>>,
+    tags: Vec<Tag>,
+    /// What is only echoed, when there is anything.
+    spec: Option<Wire<pb::Task>>,
+    traceparent: Option<Arc<str>>,
+    /// The rules, when there are any.
+    kept_rules: Option<Arc<PlacementRules>>,
+    network: Option<Arc<Membership>>,
+    /// The `configuredAtLaunch` volume that outlives the task as a persistent volume.
+    retained_volume: Option<String>,
+    now: Timestamp,
+}
+
+// === impl Call ===
+
+impl Call<'_> {
+    pub(super) fn template<'a>(
+        &self,
+        cluster: &'a ClusterName,
+        view: &'a State,
+        admission: &Admission,
+    ) -> Result<Template<'a>, ApiError> {
+        self.check()?;
+        let definition = name::usable_task_definition(self.task_definition, view)?;
+        let launched = self.launch.check(definition)?;
+        let rules =
+            launch::rules(launched.is_fargate(), self.constraints, self.strategy, self.launch.network)?;
+        let strategy = launched.is_fargate().then_some(&*launched.strategy);
+        let rules = fargate::placement(&rules, strategy, view.cluster(cluster)).into_owned();
+        let facts = overrides::facts(definition, self.overrides)?;
+        if launched.is_fargate() {
+            check_size(&facts)?;
+        }
+        let mut spec = launched.shown(&definition.definition);
+        spec.enable_execute_command = (self.execute_command == Some(true)).then_some(true);
+        let group = match self.group.filter(|group| !group.is_empty()) {
+            None => format!("family:{}", definition.key.family),
+            Some(group) => group.to_owned(),
+        };
+        let overridden = self.overrides.map(|given| overrides::in_units(given, &facts));
+        let overridden = overridden.filter(|overrides| *overrides != pb::TaskOverride::default());
+        Ok(Template {
+            cluster,
+            needs: facts.requirements(),
+            facts,
+            group: group.into(),
+            definition,
+            started_by: self.started_by.filter(|text| !text.is_empty()).map(Arc::from),
+            overrides: overridden.map(Wire::new),
+            tags: self.tags(cluster, definition)?,
+            spec: (spec != pb::Task::default()).then(|| Wire::new(spec)),
+            is_fargate: launched.is_fargate(),
+            providers: launched.strategy,
+            traceparent: admission.traceparent.as_deref().map(Arc::from),
+            kept_rules: (rules != PlacementRules::default()).then(|| Arc::new(rules.clone())),
+            rules,
+            network: Membership::of(self.launch.network).map(Arc::new),
+            retained_volume: volume::validate::launch::check_task(self.volumes, definition)?,
+            now: admission.now,
+        })
+    }
+
+    fn check(&self) -> Result<(), ApiError> {
+        let lengths = [
+            ("group", self.group, GROUP_LENGTH),
+            ("startedBy", self.started_by, self.started_by_length),
+            ("referenceId", self.reference_id, REFERENCE_LENGTH),
+        ];
+        for (member, text, length) in lengths {
+            if text.is_some_and(|text| text.chars().count() > length) {
+                return Err(ApiError::invalid(format!("{member} must have at most {length} characters.")));
+            }
+        }
+        if self.group.is_some_and(|group| group.starts_with("service:")) {
+            return Err(ApiError::invalid(
+                "Invalid group: the prefix service: is reserved for the tasks of services.",
+            ));
+        }
+        Ok(())
+    }
+
+    fn tags(&self, cluster: &ClusterName, definition: &TaskDefinition) -> Result<Vec<Tag>, ApiError> {
+        let own = tag::parse(self.tags)?;
+        let propagated: &[Tag] = match enums::member("propagateTags", self.propagate_tags)? {
+            Some(pb::PropagateTags::TaskDefinition) => &definition.tags,
+            Some(pb::PropagateTags::Service) => {
+                let message =
+                    "Invalid value for propagateTags: only the tasks of a service can have the tags of one.";
+                return Err(ApiError::invalid(message));
+            }
+            None | Some(pb::PropagateTags::None | pb::PropagateTags::Unspecified) => &[],
+        };
+        let managed = if self.managed_tags == Some(true) { tags::managed(cluster, None) } else { Vec::new() };
+        Ok(tags::of_task(&own, propagated, &managed))
+    }
+}
+
+/// Overrides change the size of the task as well.
+fn check_size(facts: &Facts) -> Result<(), ApiError> {
+    let size = facts.task_cpu_units.zip(facts.task_memory_mib);
+    if size.is_some_and(|(cpu_units, memory_mib)| is_fargate_size(cpu_units, memory_mib)) {
+        return Ok(());
+    }
+    Err(ApiError::client("No Fargate configuration exists for given values."))
+}
+
+// === impl Template ===
+
+impl Template<'_> {
+    pub(super) fn task(&self, id: TaskId, instance: InstanceId, decision: Option<Decision>) -> Task {
+        let decision = decision.map(Arc::new);
+        let retained = self.retained_volume.iter().map(|volume| {
+            let name = task_volume_name(&id.to_string(), volume);
+            let claim = Claim { source: Source::Docker(name.clone()), name, is_writable: true };
+            Attachment { claim, epoch: 0, must_exist: false }
+        });
+        Task {
+            id,
+            cluster: self.cluster.clone(),
+            instance,
+            definition: self.definition.key.clone(),
+            owner: Owner::Standalone,
+            group: Arc::clone(&self.group),
+            started_by: self.started_by.clone(),
+            overrides: self.overrides.clone(),
+            tags: self.tags.clone(),
+            spec: self.spec.clone(),
+            traceparent: self.traceparent.clone(),
+            created_at: self.now,
+            needs: self.needs.clone(),
+            held: Requirements::default(),
+            desired: DesiredStatus::Running,
+            stop: None,
+            observed: Observed::default(),
+            scheduling: Scheduling {
+                rules: self.kept_rules.clone(),
+                decision,
+                volumes: retained.collect(),
+                ..Scheduling::default()
+            },
+            version: 1,
+            images: None,
+            unhealthy_at: None,
+            standing: None,
+            network: self.network.clone(),
+        }
+    }
+}

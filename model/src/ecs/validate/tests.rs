@@ -1,0 +1,11 @@
+//! Tests of requests to ECS.
+
+mod cluster;
+mod container_instance;
+mod express;
+mod gateway;
+mod name;
+mod report;
+mod service;
+mod task;
+mod task_definition;

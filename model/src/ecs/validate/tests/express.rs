@@ -1,0 +1,104 @@
+//! Express services.
+
+use berth_proto::ecs::v1 as pb;
+use serde_json::{Value as Json, json};
+
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::ecs::validate::express_gateway_service as express;
+use crate::validate::tests::json::message;
+use crate::validate::tests::world::{World, verdict, with};
+
+fn create(world: &mut World, changes: Json) -> Result<ServiceKey, ApiError> {
+    let request = json!({
+        "serviceName": "web", "infrastructureRoleArn": "arn:aws:iam::000000000000:role/infra",
+        "executionRoleArn": "arn:aws:iam::000000000000:role/execution",
+        "primaryContainer": {"image": "shop/web:1", "containerPort": 5000},
+    });
+    let mut admission = world.admission();
+    let (key, command) = express::create(&message(&with(&request, changes)), &world.state, &mut admission)?;
+    world.apply(command);
+    Ok(key)
+}
+
+fn update(world: &mut World, changes: Json) -> pb::ExpressGatewayServiceConfiguration {
+    let arn = "arn:aws:ecs:us-east-1:000000000000:service/default/web";
+    let request = with(&json!({"serviceArn": arn}), changes);
+    let mut admission = world.admission();
+    let (key, command) = express::update(&message(&request), &world.state, &mut admission).expect("admitted");
+    world.apply(command);
+    express::updated(&key, &world.state).expect("shown").target_configuration.expect("a configuration")
+}
+
+#[test]
+fn an_image_and_a_port_are_enough() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({})).expect("a service");
+    let shown = express::shown(&key, &world.state).expect("shown");
+    let own = &shown.active_configurations[0];
+    assert!(own.ingress_paths[0].endpoint().starts_with("http://web-"), "{own:?}");
+    assert_eq!((own.cpu(), own.memory(), own.health_check_path()), ("256", "512", "/ping"));
+    let scaling = own.scaling_target.expect("it scales");
+    assert_eq!((scaling.min_task_count(), scaling.max_task_count()), (1, 20));
+    assert_eq!(scaling.auto_scaling_target_value(), 60);
+    let container = own.primary_container.clone().expect("a container");
+    assert_eq!((container.image(), container.container_port()), ("shop/web:1", 5000));
+    let logs = container.aws_logs_configuration.expect("they are kept");
+    assert_eq!((logs.log_group(), logs.log_stream_prefix()), ("/aws/ecs/default/web", "ecs"));
+    let wrong = "InvalidParameterException: Creation of service was not idempotent.";
+    assert_eq!(verdict(create(&mut world, json!({}))), wrong);
+}
+
+#[test]
+fn an_update_changes_what_it_names_and_makes_no_revision_without_need() {
+    let mut world = World::new();
+    create(&mut world, json!({"cpu": "512", "memory": "1024"})).expect("a service");
+    let next = json!({"primaryContainer": {"image": "shop/web:2", "containerPort": 5000}});
+    let own = update(&mut world, next.clone());
+    assert_eq!((own.cpu(), own.memory()), ("512", "1024"));
+    assert_eq!(own.primary_container.as_ref().expect("a container").image(), "shop/web:2");
+    assert!(own.task_definition_arn().ends_with("default-web:2"), "{own:?}");
+    let own = update(&mut world, with(&next, json!({"scalingTarget": {"maxTaskCount": 5}})));
+    assert!(own.task_definition_arn().ends_with("default-web:2"), "{own:?}");
+    assert_eq!(own.scaling_target.expect("it scales").max_task_count(), 5);
+    let own = update(&mut world, json!({"healthCheckPath": "/well"}));
+    assert_eq!(own.health_check_path(), "/well");
+}
+
+#[test]
+fn what_does_not_go_together_is_refused() {
+    let invalid = |text: &str| format!("InvalidParameterException: {text}");
+    let needs = "The task definition web:1 needs the compatibility FARGATE, and a container Main with a single TCP port mapping that \
+                 has a containerPort and a name.";
+    let rows = [
+        (json!({"infrastructureRoleArn": null}), invalid("infrastructureRoleArn can not be blank.")),
+        (json!({"primaryContainer": null}), invalid("primaryContainer.image can not be blank.")),
+        (
+            json!({"taskDefinitionArn": "web:1"}),
+            invalid(
+                "taskDefinitionArn does not go with primaryContainer, executionRoleArn, taskRoleArn, cpu, memory or cpuArchitecture.",
+            ),
+        ),
+        (
+            json!({"taskDefinitionArn": "web:1", "primaryContainer": null, "executionRoleArn": null}),
+            invalid(needs),
+        ),
+    ];
+    let mut world = World::new();
+    world.web();
+    for (changes, expected) in rows {
+        assert_eq!(verdict(create(&mut world, changes.clone())), expected, "{changes}");
+    }
+}
+
+#[test]
+fn the_grace_period_has_a_default_and_survives_updates() {
+    let mut world = World::new();
+    let key = create(&mut world, json!({})).expect("a service");
+    let grace =
+        |world: &World| world.state.service(&key).expect("created").spec.health_check_grace_period_seconds();
+    assert_eq!(grace(&world), 120);
+    update(&mut world, json!({"healthCheckGracePeriodSeconds": 600}));
+    update(&mut world, json!({"healthCheckPath": "/ready"}));
+    assert_eq!(grace(&world), 600);
+}

@@ -1,0 +1,37 @@
+//! Read-only queries on the state of ECS.
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::core::id::{ClusterName, ServiceKey};
+use crate::ecs::gateway::{Association, Gateway, Tables};
+use crate::state::State;
+
+pub mod capacity_provider;
+pub mod cluster;
+pub mod fargate;
+pub mod fit;
+pub mod name;
+pub mod task_count;
+
+// === impl State ===
+
+impl State {
+    /// Gateways, and what goes through them.
+    pub fn gateways(&self) -> &Tables {
+        &self.gateways
+    }
+
+    /// What a service was told of load balancers, without those that gateways make for it.
+    pub fn own_balancers(&self, key: &ServiceKey, all: &[pb::LoadBalancer]) -> Vec<pb::LoadBalancer> {
+        let is_made = |one: &pb::LoadBalancer| {
+            self.gateways.routes_of(key).any(|route| route.is_among(std::slice::from_ref(one)))
+        };
+        all.iter().filter(|one| !is_made(one)).cloned().collect()
+    }
+
+    /// The ACTIVE gateways of a cluster, by name.
+    pub fn gateways_of<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Gateway> {
+        let is_used = |gateway: &&Gateway| gateway.clusters.get(cluster) == Some(&Association::Active);
+        self.gateways.gateways().filter(is_used)
+    }
+}

@@ -1,0 +1,31 @@
+//! Whether a cluster can be deleted.
+
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::ClusterName;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::service::ServiceStatus;
+use crate::state::State;
+
+/// Says what is still in a cluster, with the exception that ECS has for it.
+pub fn check_empty(state: &State, name: &ClusterName) -> Result<(), ApiError> {
+    let refuse = |exception, message: &str| Err(ApiError::new(exception, message));
+    if state.services_in(name).any(|service| service.status != ServiceStatus::Inactive) {
+        return refuse(
+            Exception::ClusterContainsServices,
+            "The Cluster cannot be deleted while Services are active.",
+        );
+    }
+    if state.tasks_in(name).any(|task| !task.is_stopped()) {
+        return refuse(
+            Exception::ClusterContainsTasks,
+            "The Cluster cannot be deleted while Tasks are active.",
+        );
+    }
+    if state.instances_in(name).any(|instance| instance.status != InstanceStatus::Inactive) {
+        return refuse(
+            Exception::ClusterContainsContainerInstances,
+            "The Cluster cannot be deleted while Container Instances are active or draining.",
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! Addresses that load balancers have to themselves: out of which pool they come, and which proxy has each of them now.
+
+use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::Tables;
+use crate::ec2::network::Block;
+
+/// The proxy that has an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holder {
+    /// Its id, which is another after each start.
+    pub proxy: String,
+    /// The name of its host.
+    pub host: String,
+}
+
+/// The addresses that operators set aside for load balancers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pool(Arc<[Block]>);
+
+/// Whom a load balancer is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Everybody.
+    All,
+    /// Those inside.
+    Inside,
+    /// Programs of the same machine.
+    Machine,
+}
+
+/// Addresses that carriers and overlays use inside. Source: RFC 6598.
+const SHARED: Block = Block::around(Ipv4Addr::new(100, 64, 0, 0), 10);
+
+// === impl Pool ===
+
+impl Pool {
+    /// The addresses of these blocks.
+    pub fn new(blocks: Vec<Block>) -> Self {
+        Self(blocks.into())
+    }
+
+    /// Whether it has any for these people.
+    pub fn has(&self, audience: Audience) -> bool {
+        self.0.iter().any(|block| audience.may_reach(block.first()))
+    }
+
+    /// The first that nobody has.
+    pub fn choose(&self, audience: Audience, tables: &Tables) -> Option<Ipv4Addr> {
+        let taken: BTreeSet<Ipv4Addr> = tables.balancers().filter_map(|balancer| balancer.address).collect();
+        let all = self.0.iter().flat_map(|block| block.addresses());
+        // Many networks keep the first and the last for themselves.
+        let is_usual = |address: &Ipv4Addr| ![0, 255].contains(&address.octets()[3]);
+        let fits = |address: &Ipv4Addr| audience.may_reach(*address) && !taken.contains(address);
+        all.filter(is_usual).find(fits)
+    }
+}
+
+// === impl Audience ===
+
+impl Audience {
+    /// Whether an address is one at which they look for services.
+    fn may_reach(self, address: Ipv4Addr) -> bool {
+        match self {
+            Self::Machine => address.is_loopback(),
+            Self::Inside => address.is_private() || SHARED.contains(address),
+            Self::All => !address.is_loopback(),
+        }
+    }
+}
+
+// === impl Tables ===
+
+impl Tables {
+    /// Who has an address.
+    pub fn holder(&self, address: Ipv4Addr) -> Option<&Holder> {
+        self.holders.get(&address)
+    }
+
+    /// The addresses that a proxy has.
+    pub fn held_by<'a>(&'a self, proxy: &'a str) -> impl Iterator<Item = Ipv4Addr> {
+        self.holders.iter().filter(move |(_, holder)| holder.proxy == proxy).map(|(address, _)| *address)
+    }
+
+    /// The addresses that one host at a time has to have. Each machine has the loopback ones itself.
+    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let all = self.balancers().filter_map(|balancer| balancer.address);
+        all.filter(|address| !address.is_loopback())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::elbv2::LoadBalancer;
+
+    fn pool(blocks: &[&str]) -> Pool {
+        Pool::new(blocks.iter().map(|text| text.parse().expect("a block")).collect())
+    }
+
+    #[test]
+    fn the_first_free_address_for_the_people_is_chosen() {
+        let pool = pool(&["127.1.0.0/30", "10.0.0.254/31", "203.0.113.7/32"]);
+        let mut tables = Tables::default();
+        let mut take = |audience| {
+            let address = pool.choose(audience, &tables);
+            if let Some(address) = address {
+                let name = address.to_string();
+                let balancer =
+                    LoadBalancer { name: name.clone(), address: Some(address), ..LoadBalancer::default() };
+                tables.balancers.insert(name, Arc::new(balancer));
+            }
+            address.map(|address| address.to_string()).unwrap_or_default()
+        };
+        assert_eq!(take(Audience::Inside), "10.0.0.254");
+        assert_eq!(take(Audience::Inside), "", "the last of a network is often taken");
+        assert_eq!(take(Audience::All), "203.0.113.7");
+        assert_eq!(take(Audience::All), "");
+        assert_eq!([take(Audience::Machine), take(Audience::Machine)], ["127.1.0.1", "127.1.0.2"]);
+        assert_eq!(tables.addresses().count(), 2, "each machine has the others itself");
+        tables.holders.insert(Ipv4Addr::new(10, 0, 0, 254), Holder::default());
+        let stored = rmp_serde::to_vec_named(&tables).expect("it is stored");
+        assert_eq!(crate::core::messagepack::from_slice::<Tables>(&stored).expect("and read"), tables);
+    }
+}

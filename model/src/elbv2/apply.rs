@@ -1,0 +1,147 @@
+//! Load balancers and target groups, and how tasks stand with them.
+
+use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, UNCHANGED, gone};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::ecs::task::{DesiredStatus, Health, Task};
+use crate::elbv2::address::Holder;
+use crate::elbv2::{Command, Listener, LoadBalancer, Standing, StandingNote, TargetGroup, in_use, shares};
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    match command {
+        Command::PutBalancer(balancer) => put_balancer(context, balancer),
+        Command::DeleteBalancer(name) => {
+            let gone = context.state.elb.balancers.remove(name).ok_or_else(|| gone("load balancer", name))?;
+            gone.address.and_then(|address| context.state.elb.holders.remove(&address));
+            note_members(context, &gone.spec.security_groups);
+            APPLIED
+        }
+        Command::CreateGroup(group) => create_group(context, group),
+        Command::DeleteGroup(name) => delete_group(context, name),
+        Command::PutGroup(group) => put_group(context, group),
+        Command::HoldAddresses(moves) => hold(context, moves),
+    }
+}
+
+/// What nobody needs any more is left out.
+fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
+    let tables = &mut context.state.elb;
+    let wanted: BTreeSet<Ipv4Addr> = tables.addresses().collect();
+    let mut any = false;
+    for (address, holder) in moves.iter().filter(|(address, _)| wanted.contains(address)) {
+        any |= tables.holders.insert(*address, holder.clone()).as_ref() != Some(holder);
+    }
+    if any { APPLIED } else { UNCHANGED }
+}
+
+/// Void unless its generation is the next. What it forwards to has to be there.
+fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
+    let tables = &context.state.elb;
+    let current = tables.balancers.get(&balancer.name).map_or(0, |known| known.generation);
+    if balancer.generation != current + 1 {
+        return Err(Rejection::Stale { seen: balancer.generation.saturating_sub(1), current });
+    }
+    // Two that were made at once chose the same.
+    let has_it = |other: &LoadBalancer| other.name != balancer.name && other.address == balancer.address;
+    if balancer.address.is_some() && tables.balancers().any(has_it) {
+        return Err(Rejection::Stale { seen: current, current: current + 1 });
+    }
+    if let Some(lost) = balancer.groups().find(|arn| tables.group(arn, &context.state.scope).is_none()) {
+        return Err(gone("target group", lost));
+    }
+    let mut certificates = balancer.listeners.iter().flat_map(Listener::certificates);
+    if let Some(lost) = certificates.find(|arn| context.state.certificate(arn).is_none()) {
+        return Err(gone("certificate", lost));
+    }
+    let before = context.state.elb.balancers.insert(balancer.name.clone(), Arc::new(balancer.clone()));
+    wake_services(context, before.as_deref(), balancer);
+    let before = before.map(|before| before.spec.security_groups.clone()).unwrap_or_default();
+    if before != balancer.spec.security_groups {
+        note_members(context, &[before, balancer.spec.security_groups.clone()].concat());
+    }
+    APPLIED
+}
+
+/// Wakes the services of target groups that begin to get traffic: their tasks may be in the alternate group.
+fn wake_services(context: &mut Context<'_>, before: Option<&LoadBalancer>, after: &LoadBalancer) {
+    fn with_traffic(balancer: &LoadBalancer) -> BTreeSet<&str> {
+        let all = balancer.listeners.iter().flat_map(Listener::actions).flat_map(shares);
+        all.filter(|(_, weight)| *weight > 0).map(|(group, _)| group).collect()
+    }
+    let added = &with_traffic(after) - &before.map(with_traffic).unwrap_or_default();
+    let services = context.state.services();
+    let concerned = services.filter(|service| service.target_groups().any(|group| added.contains(group)));
+    for key in concerned.map(|service| service.key.clone()).collect::<Vec<_>>() {
+        context.changed(Change::Service(key));
+    }
+}
+
+/// Tells who follows security groups that others are in them now.
+fn note_members(context: &mut Context<'_>, groups: &[String]) {
+    for group in groups {
+        context.changed(Change::SecurityGroup(group.clone()));
+    }
+}
+
+fn create_group(context: &mut Context<'_>, group: &TargetGroup) -> Reply {
+    if context.state.elb.groups.contains_key(&group.name) {
+        return Err(Rejection::Stale { seen: 0, current: 1 });
+    }
+    context.state.elb.groups.insert(group.name.clone(), Arc::new(group.clone()));
+    APPLIED
+}
+
+/// Void unless its generation is the next of the same group.
+fn put_group(context: &mut Context<'_>, group: &TargetGroup) -> Reply {
+    let known = context.state.elb.groups.get(&group.name).filter(|known| known.id == group.id);
+    let current = known.ok_or_else(|| gone("target group", &group.name))?.generation;
+    if group.generation != current + 1 {
+        return Err(Rejection::Stale { seen: group.generation.saturating_sub(1), current });
+    }
+    context.state.elb.groups.insert(group.name.clone(), Arc::new(group.clone()));
+    APPLIED
+}
+
+fn delete_group(context: &mut Context<'_>, name: &str) -> Reply {
+    let tables = &context.state.elb;
+    let arn = tables.groups.get(name).ok_or_else(|| gone("target group", name))?.arn(&context.state.scope);
+    if tables.users(&arn).next().is_some() {
+        return Err(in_use(&arn).into());
+    }
+    context.state.elb.groups.remove(name);
+    APPLIED
+}
+
+pub(crate) fn note(context: &mut Context<'_>, notes: &[StandingNote]) -> Reply {
+    let mut any = false;
+    for note in notes {
+        let known = context.state.tasks.get_mut(&note.task);
+        // What was seen before the task was to stop, and comes after, must not hold it again.
+        let is_late =
+            |task: &Task| (note.standing == Standing::Released) != (task.desired == DesiredStatus::Stopped);
+        let is_news = |task: &Task| !task.is_stopped() && task.standing != Some(note.standing);
+        let Some(task) = known.filter(|task| is_news(task) && !is_late(task)) else { continue };
+        let task = Arc::make_mut(task);
+        task.standing = Some(note.standing);
+        if note.standing == Standing::Healthy && task.observed.health != Health::Unhealthy {
+            task.unhealthy_at = None;
+        }
+        task.version += 1;
+        let task = task.clone();
+        any = true;
+        if note.standing == Standing::Released {
+            context.manifest_changed(task.instance);
+        }
+        if let Some(key) = task.service()
+            && let Ok(service) = context.service_mut(&key)
+        {
+            service.steady = false;
+        }
+        context.task_changed(&task);
+    }
+    if any { APPLIED } else { UNCHANGED }
+}

@@ -1,0 +1,429 @@
+//! Attributes of load balancers, listeners and target groups: which there are, what each is by itself, and what it may become.
+//!
+//! Clients ask for all of them and set what they care about. One that nobody here would obey can be set to what it is, and to nothing else.
+
+use std::collections::BTreeMap;
+
+use berth_proto::elb::v2 as pb;
+
+use crate::core::error::{ApiError, Exception};
+
+/// What has attributes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// An application load balancer.
+    Balancer,
+    /// A listener for HTTP.
+    Listener,
+    /// A target group for HTTP.
+    Group,
+    /// A network load balancer.
+    NetworkBalancer,
+    /// A listener for connections.
+    NetworkListener,
+    /// A target group for connections.
+    NetworkGroup,
+    /// A listener for datagrams alone.
+    DatagramListener,
+    /// A target group for datagrams, and maybe for connections as well.
+    DatagramGroup,
+}
+
+/// The attributes of a thing, those included that were not set.
+#[derive(Clone, Copy, Debug)]
+pub struct Attributes<'a> {
+    kind: Kind,
+    set: &'a BTreeMap<String, String>,
+}
+
+/// An attribute: its name, what it is by itself, and what it may become.
+struct Attribute(&'static str, &'static str, Allowed);
+
+enum Allowed {
+    /// Nothing else.
+    Nothing,
+    Flag,
+    OneOf(&'static [&'static str]),
+    /// A number of this range, or what it is by itself.
+    Number(u32, u32),
+    /// At most so many printable characters.
+    Text(usize),
+}
+use Allowed::{Flag, Nothing, Number, OneOf, Text};
+
+/// Whether a load balancer can be deleted.
+pub const PROTECTED: &str = "deletion_protection.enabled";
+/// Whether requests are written down.
+pub const ACCESS_LOGS: &str = "access_logs.s3.enabled";
+/// In which log group.
+pub const ACCESS_LOG_GROUP: &str = "access_logs.s3.bucket";
+/// What the names of the streams begin with.
+pub const ACCESS_LOG_PREFIX: &str = "access_logs.s3.prefix";
+/// How long a connection or an answer may be silent.
+pub const IDLE_TIMEOUT: &str = "idle_timeout.timeout_seconds";
+/// How old a client's connection may become.
+pub const CLIENT_KEEP_ALIVE: &str = "client_keep_alive.seconds";
+/// Whether clients may speak HTTP/2, which they do over TLS alone.
+pub const HTTP2: &str = "routing.http2.enabled";
+/// Whether headers with odd names are left out.
+pub const DROP_INVALID: &str = "routing.http.drop_invalid_header_fields.enabled";
+/// Whether the host goes to targets as it came.
+pub const KEEP_HOST: &str = "routing.http.preserve_host_header.enabled";
+/// Whether targets are told the port of the client.
+pub const CLIENT_PORT: &str = "routing.http.xff_client_port.enabled";
+/// What becomes of `X-Forwarded-For`.
+pub const FORWARDED_FOR: &str = "routing.http.xff_header_processing.mode";
+/// Whether answers say what made them.
+pub const SERVER: &str = "routing.http.response.server.enabled";
+/// How long a target that leaves may go on with its requests.
+pub const DEREGISTRATION_DELAY: &str = "deregistration_delay.timeout_seconds";
+/// Whether clients stay with their target.
+pub const STICKY: &str = "stickiness.enabled";
+/// By whose cookie.
+pub const STICKY_TYPE: &str = "stickiness.type";
+/// For how long, by the cookie of the load balancer.
+pub const STICKY_S: &str = "stickiness.lb_cookie.duration_seconds";
+/// For how long, by that of the application.
+pub const STICKY_APP_S: &str = "stickiness.app_cookie.duration_seconds";
+/// The cookie of the application.
+pub const STICKY_COOKIE: &str = "stickiness.app_cookie.cookie_name";
+/// How long a new target takes to get its share.
+pub const SLOW_START: &str = "slow_start.duration_seconds";
+/// How a target is chosen.
+pub const ALGORITHM: &str = "load_balancing.algorithm.type";
+/// With how many healthy targets only those get requests.
+pub const LEAST_HEALTHY: &str = "target_group_health.unhealthy_state_routing.minimum_healthy_targets.count";
+/// The same, of a hundred.
+pub const LEAST_HEALTHY_PERCENT: &str =
+    "target_group_health.unhealthy_state_routing.minimum_healthy_targets.percentage";
+
+/// How long a connection may be silent that is passed on as it is.
+pub const TCP_IDLE_TIMEOUT: &str = "tcp.idle_timeout.seconds";
+/// Whether targets of connections are told whose they are.
+pub const PROXY_PROTOCOL: &str = "proxy_protocol_v2.enabled";
+
+/// What stands around the name of a header that answers get.
+const HEADER: (&str, &str) = ("routing.http.response.", ".header_value");
+
+/// Source: ELB API, `LoadBalancerAttribute.Key`.
+const BALANCER: &[Attribute] = &[
+    Attribute(PROTECTED, "false", Flag),
+    Attribute("load_balancing.cross_zone.enabled", "true", Nothing),
+    Attribute(ACCESS_LOGS, "false", Flag),
+    Attribute(ACCESS_LOG_GROUP, "", Text(LOG_NAME)),
+    Attribute(ACCESS_LOG_PREFIX, "", Text(LOG_NAME)),
+    Attribute("ipv6.deny_all_igw_traffic", "false", Nothing),
+    Attribute("zonal_shift.config.enabled", "false", Nothing),
+    Attribute(IDLE_TIMEOUT, "60", Number(1, 4_000)),
+    Attribute(CLIENT_KEEP_ALIVE, "3600", Number(60, 604_800)),
+    Attribute("connection_logs.s3.enabled", "false", Nothing),
+    Attribute("connection_logs.s3.bucket", "", Nothing),
+    Attribute("connection_logs.s3.prefix", "", Nothing),
+    Attribute("health_check_logs.s3.enabled", "false", Nothing),
+    Attribute("health_check_logs.s3.bucket", "", Nothing),
+    Attribute("health_check_logs.s3.prefix", "", Nothing),
+    Attribute(HTTP2, "true", Flag),
+    Attribute(DROP_INVALID, "false", Flag),
+    Attribute(KEEP_HOST, "false", Flag),
+    Attribute(CLIENT_PORT, "false", Flag),
+    Attribute("routing.http.x_amzn_tls_version_and_cipher_suite.enabled", "false", Nothing),
+    Attribute(FORWARDED_FOR, "append", OneOf(&["append", "preserve", "remove"])),
+    Attribute("routing.http.desync_mitigation_mode", "defensive", Nothing),
+    Attribute("waf.fail_open.enabled", "false", Nothing),
+];
+
+/// Source: ELB API, `ListenerAttribute.Key`.
+const LISTENER: &[Attribute] = &[
+    Attribute(SERVER, "true", Flag),
+    Attribute("routing.http.response.strict_transport_security.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_allow_origin.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_allow_methods.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_allow_headers.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_allow_credentials.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_expose_headers.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.access_control_max_age.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.content_security_policy.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.x_content_type_options.header_value", "", Text(VALUE)),
+    Attribute("routing.http.response.x_frame_options.header_value", "", Text(VALUE)),
+];
+
+/// Source: ELB API, `TargetGroupAttribute.Key`.
+const GROUP: &[Attribute] = &[
+    Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
+    Attribute(STICKY, "false", Flag),
+    Attribute(STICKY_TYPE, "lb_cookie", OneOf(&["lb_cookie", "app_cookie"])),
+    Attribute(STICKY_S, "86400", Number(1, 604_800)),
+    Attribute(STICKY_APP_S, "86400", Number(1, 604_800)),
+    Attribute(STICKY_COOKIE, "", Text(COOKIE)),
+    Attribute(SLOW_START, "0", Number(30, 900)),
+    Attribute(ALGORITHM, "round_robin", OneOf(&["round_robin", "least_outstanding_requests", RANDOM])),
+    Attribute("load_balancing.algorithm.anomaly_mitigation", "off", Nothing),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+];
+
+/// Source: ELB API, `LoadBalancerAttribute.Key`.
+const NETWORK_BALANCER: &[Attribute] = &[
+    Attribute(PROTECTED, "false", Flag),
+    // Requests go to all zones.
+    Attribute("load_balancing.cross_zone.enabled", "true", Nothing),
+    Attribute("access_logs.s3.enabled", "false", Nothing),
+    Attribute("access_logs.s3.bucket", "", Nothing),
+    Attribute("access_logs.s3.prefix", "", Nothing),
+    Attribute("ipv6.deny_all_igw_traffic", "false", Nothing),
+    Attribute("zonal_shift.config.enabled", "false", Nothing),
+    Attribute("dns_record.client_routing_policy", "any_availability_zone", Nothing),
+];
+
+/// Source: ELB API, `ListenerAttribute.Key`.
+const NETWORK_LISTENER: &[Attribute] = &[Attribute(TCP_IDLE_TIMEOUT, "350", Number(60, 6_000))];
+
+/// Source: ELB API, `TargetGroupAttribute.Key`.
+const NETWORK_GROUP: &[Attribute] = &[
+    Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
+    Attribute("deregistration_delay.connection_termination.enabled", "false", Nothing),
+    Attribute(STICKY, "false", Flag),
+    Attribute(STICKY_TYPE, "source_ip", Nothing),
+    // Targets see the proxy, and are told of the client where that is wanted.
+    Attribute("preserve_client_ip.enabled", "false", Nothing),
+    Attribute(PROXY_PROTOCOL, "false", Flag),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
+    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+];
+
+/// The same. Datagrams have nothing around them in which a target could be told of its client.
+const DATAGRAM_GROUP: &[Attribute] = &[
+    Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
+    Attribute("deregistration_delay.connection_termination.enabled", "false", Nothing),
+    Attribute(STICKY, "false", Flag),
+    Attribute(STICKY_TYPE, "source_ip", Nothing),
+    Attribute("preserve_client_ip.enabled", "false", Nothing),
+    Attribute(PROXY_PROTOCOL, "false", Nothing),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
+    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
+    Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
+];
+
+/// Characters of the value of a header.
+const VALUE: usize = 1_024;
+/// Characters of the name of a log group, and of what a stream's name begins with.
+const LOG_NAME: usize = 256;
+/// Characters of the name of a cookie.
+const COOKIE: usize = 64;
+/// How cookies of the load balancer begin.
+const OWN_COOKIES: &str = "AWSALB";
+const RANDOM: &str = "weighted_random";
+
+// === impl Kind ===
+
+impl Kind {
+    const fn all(self) -> &'static [Attribute] {
+        match self {
+            Self::Balancer => BALANCER,
+            Self::Listener => LISTENER,
+            Self::Group => GROUP,
+            Self::NetworkBalancer => NETWORK_BALANCER,
+            Self::NetworkListener => NETWORK_LISTENER,
+            Self::NetworkGroup => NETWORK_GROUP,
+            // Source: ELB user guide, "Listener attributes": there are none for UDP.
+            Self::DatagramListener => &[],
+            Self::DatagramGroup => DATAGRAM_GROUP,
+        }
+    }
+
+    /// As errors call it. Clients look for the words.
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Balancer | Self::NetworkBalancer => "Load balancer",
+            Self::Listener | Self::NetworkListener | Self::DatagramListener => "Listener",
+            Self::Group | Self::NetworkGroup | Self::DatagramGroup => "Target group",
+        }
+    }
+
+    fn find(self, key: &str) -> Option<&'static Attribute> {
+        self.all().iter().find(|Attribute(name, ..)| *name == key)
+    }
+
+    /// What is set once these are set as well.
+    pub fn set(
+        self,
+        before: &BTreeMap<String, String>,
+        given: &[pb::Attribute],
+    ) -> Result<BTreeMap<String, String>, ApiError> {
+        let mut after = before.clone();
+        for one in given {
+            let (key, value) = (one.key(), one.value());
+            let Attribute(_, default, allowed) = self.find(key).ok_or_else(|| {
+                let kind = self.name();
+                ApiError::invalid(format!("{kind} attribute key '{key}' is not recognized"))
+            })?;
+            if value == *default {
+                after.remove(key);
+                continue;
+            }
+            allowed.check(value).map_err(|expected| {
+                let kind = self.name();
+                ApiError::invalid(format!(
+                    "{kind} attribute '{key}' cannot be '{value}': it must be '{default}'{expected}"
+                ))
+            })?;
+            after.insert(key.to_owned(), value.to_owned());
+        }
+        if self == Self::Group {
+            check_group(Attributes::of(self, &after))?;
+        }
+        Ok(after)
+    }
+}
+
+// === impl Allowed ===
+
+impl Allowed {
+    /// Whether it may be this; else what it may be beside its default.
+    fn check(&self, value: &str) -> Result<(), String> {
+        let (is_allowed, expected) = match self {
+            Nothing => (false, ", and another value is not supported yet".to_owned()),
+            Flag => (["true", "false"].contains(&value), " or the other of 'true' and 'false'".to_owned()),
+            OneOf(values) => (values.contains(&value), format!(", or one of {}", values.join(", "))),
+            Number(from, to) => {
+                let number = value.parse::<u32>().ok().filter(|number| number.to_string() == value);
+                let is_allowed = number.is_some_and(|number| (*from..=*to).contains(&number));
+                (is_allowed, format!(", or a number from {from} to {to}"))
+            }
+            Text(most) => {
+                let is_printable = value.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
+                (value.len() <= *most && is_printable, format!(", or at most {most} printable characters"))
+            }
+        };
+        if is_allowed { Ok(()) } else { Err(expected) }
+    }
+}
+
+/// Refuses what does not go together. Source: ELB user guide, "Edit target group attributes".
+fn check_group(group: Attributes<'_>) -> Result<(), ApiError> {
+    let refuse = |text: &str| Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+    let is_sticky = group.flag(STICKY);
+    let cookie = group.text(STICKY_COOKIE);
+    if group.number(SLOW_START) > 0 && group.text(ALGORITHM) != "round_robin" {
+        return refuse("Slow start is only supported with the algorithm round_robin");
+    }
+    if is_sticky && group.text(ALGORITHM) == RANDOM {
+        return refuse("Stickiness is not supported with the algorithm weighted_random");
+    }
+    if is_sticky && group.text(STICKY_TYPE) == "app_cookie" && cookie.is_empty() {
+        return refuse("Stickiness of type app_cookie needs stickiness.app_cookie.cookie_name");
+    }
+    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    if cookie.starts_with(OWN_COOKIES) || !cookie.bytes().all(is_token) {
+        return refuse("The name of a cookie must be one of HTTP, and not begin with AWSALB");
+    }
+    Ok(())
+}
+
+// === impl Attributes ===
+
+impl<'a> Attributes<'a> {
+    /// Those of a thing of which these were set.
+    pub const fn of(kind: Kind, set: &'a BTreeMap<String, String>) -> Self {
+        Self { kind, set }
+    }
+
+    /// All of them.
+    pub fn shown(self) -> Vec<pb::Attribute> {
+        let one = |Attribute(key, ..): &Attribute| pb::Attribute {
+            key: Some((*key).to_owned()),
+            value: Some(self.text(key).to_owned()),
+        };
+        self.kind.all().iter().map(one).collect()
+    }
+
+    /// What one says.
+    pub fn text(self, key: &str) -> &'a str {
+        let default = self.kind.find(key).map_or("", |Attribute(_, default, _)| default);
+        self.set.get(key).map_or(default, String::as_str)
+    }
+
+    /// Whether one is `true`.
+    pub fn flag(self, key: &str) -> bool {
+        self.text(key) == "true"
+    }
+
+    /// The number of one; 0 where it is none.
+    pub fn number(self, key: &str) -> u32 {
+        self.text(key).parse().unwrap_or(0)
+    }
+
+    /// The headers that answers get, and their values.
+    pub fn headers(self) -> impl Iterator<Item = (String, &'a str)> {
+        self.set.iter().filter_map(|(key, value)| {
+            let name = key.strip_prefix(HEADER.0)?.strip_suffix(HEADER.1)?;
+            Some((name.replace('_', "-"), value.as_str()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Given<'a> = &'a [(&'a str, &'a str)];
+
+    fn set(kind: Kind, given: Given<'_>) -> Result<BTreeMap<String, String>, String> {
+        let one = |(key, value): &(&str, &str)| pb::Attribute {
+            key: Some((*key).to_owned()),
+            value: Some((*value).to_owned()),
+        };
+        let given: Vec<pb::Attribute> = given.iter().map(one).collect();
+        kind.set(&BTreeMap::new(), &given).map_err(|refusal| refusal.message)
+    }
+
+    #[test]
+    fn what_is_set_is_shown_beside_what_was_not() {
+        let given = set(Kind::Balancer, &[(IDLE_TIMEOUT, "4000"), (PROTECTED, "false")]).expect("allowed");
+        assert_eq!(given.len(), 1, "what is as it was by itself is not kept");
+        let shown = Attributes::of(Kind::Balancer, &given).shown();
+        let value = |key: &str| shown.iter().find(|one| one.key() == key).map(|one| one.value().to_owned());
+        assert_eq!(value(IDLE_TIMEOUT).as_deref(), Some("4000"));
+        assert_eq!(value(CLIENT_KEEP_ALIVE).as_deref(), Some("3600"));
+        assert_eq!(shown.len(), BALANCER.len());
+    }
+
+    #[test]
+    fn what_nobody_would_obey_is_refused() {
+        let rows: [(Kind, Given<'_>, &str); 9] = [
+            // Clients look for these words, and do without the attribute.
+            (Kind::Balancer, &[("a.b", "1")], "Load balancer attribute key 'a.b' is not recognized"),
+            (Kind::Balancer, &[("connection_logs.s3.enabled", "true")], "not supported yet"),
+            (Kind::Balancer, &[(IDLE_TIMEOUT, "0")], "a number from 1 to 4000"),
+            (Kind::Balancer, &[(IDLE_TIMEOUT, "+7")], "a number from 1 to 4000"),
+            (Kind::Balancer, &[(KEEP_HOST, "yes")], "'true' and 'false'"),
+            (Kind::Listener, &[("routing.http.response.x_frame_options.header_value", "a\nb")], "printable"),
+            (Kind::Group, &[(SLOW_START, "30"), (ALGORITHM, RANDOM)], "Slow start"),
+            (Kind::Group, &[(STICKY, "true"), (STICKY_TYPE, "app_cookie")], "cookie_name"),
+            (Kind::Group, &[(STICKY_COOKIE, "AWSALBTG")], "AWSALB"),
+        ];
+        for (kind, given, expected) in rows {
+            let refusal = set(kind, given).expect_err(expected);
+            assert!(refusal.contains(expected), "{refusal}");
+        }
+        assert!(set(Kind::Group, &[(SLOW_START, "0"), (LEAST_HEALTHY_PERCENT, "off")]).is_ok());
+    }
+
+    #[test]
+    fn headers_are_named_as_http_has_them() {
+        let given = [("routing.http.response.x_frame_options.header_value", "DENY")];
+        let set = set(Kind::Listener, &given).expect("allowed");
+        let headers: Vec<_> = Attributes::of(Kind::Listener, &set).headers().collect();
+        assert_eq!(headers, [("x-frame-options".to_owned(), "DENY")]);
+    }
+}

@@ -1,0 +1,4 @@
+//! The planners of Elastic Load Balancing.
+
+pub mod address;
+pub mod target_health;

@@ -1,0 +1,119 @@
+//! Which proxy has each address that a load balancer has to itself.
+//!
+//! An address stays where it is as long as its proxy is there, since a move cuts connections. One whose proxy is lost goes to that which has the
+//! fewest.
+
+// The type of an address, which is in `core` because it does no IO.
+use core::net::Ipv4Addr;
+use std::collections::BTreeMap;
+
+use crate::command::Command;
+use crate::elbv2;
+use crate::elbv2::address::Holder;
+use crate::plan::Plan;
+use crate::state::State;
+
+/// A proxy that was heard of at this moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Live {
+    /// Its id.
+    pub proxy: String,
+    /// The name of its host.
+    pub host: String,
+    /// The id that it had before it was restarted.
+    pub predecessor: String,
+    /// Whether it may give addresses to its host.
+    pub can_hold: bool,
+}
+
+/// Plans for a region.
+pub fn plan(view: &State, proxies: &[Live]) -> Plan {
+    let mut plan = Plan::default();
+    let mut held: BTreeMap<&str, usize> = BTreeMap::new();
+    let (mut moves, mut lost) = (Vec::new(), Vec::new());
+    for address in view.elb().addresses() {
+        let holder = view.elb().holder(address).map(|holder| holder.proxy.as_str()).unwrap_or_default();
+        let is_it = |live: &&Live| [&live.proxy, &live.predecessor].into_iter().any(|id| id == holder);
+        let Some(live) = proxies.iter().filter(|live| live.can_hold && !holder.is_empty()).find(is_it) else {
+            lost.push(address);
+            continue;
+        };
+        *held.entry(&live.proxy).or_default() += 1;
+        if live.proxy != holder {
+            moves.push((address, live.holder()));
+        }
+    }
+    for address in lost {
+        let count = |live: &&Live| held.get(live.proxy.as_str()).copied().unwrap_or(0);
+        let Some(live) = proxies.iter().filter(|live| live.can_hold).min_by_key(count) else { break };
+        *held.entry(&live.proxy).or_default() += 1;
+        moves.push((address, live.holder()));
+    }
+    if !moves.is_empty() {
+        let told = |(address, holder): &(Ipv4Addr, Holder)| format!("{address} goes to {}", holder.host);
+        plan.notes.extend(moves.iter().map(told));
+        plan.commands.push(Command::Elb(elbv2::Command::HoldAddresses(moves)));
+    }
+    plan
+}
+
+// === impl Live ===
+
+impl Live {
+    fn holder(&self) -> Holder {
+        Holder { proxy: self.proxy.clone(), host: self.host.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::Envelope;
+    use crate::core::time::Timestamp;
+    use crate::elbv2::LoadBalancer;
+
+    fn live(id: &str) -> Live {
+        Live { proxy: id.to_owned(), host: format!("host-{id}"), can_hold: true, ..Live::default() }
+    }
+
+    fn apply(state: &mut State, command: Command) {
+        let entry = Envelope { command, issued_at: Timestamp::default(), traceparent: None };
+        state.apply(state.revision() + 1, &entry).reply.expect("it is applied");
+    }
+
+    /// Carries out what is planned, until nothing is; who has which address then.
+    fn settled(state: &mut State, proxies: &[Live]) -> Vec<(u8, String)> {
+        for _ in 0..3 {
+            for command in plan(state, proxies).commands {
+                apply(state, command);
+            }
+        }
+        assert!(plan(state, proxies).commands.is_empty(), "it comes to rest");
+        let last = |address: Ipv4Addr| address.octets()[3];
+        state.elb().holders.iter().map(|(address, holder)| (last(*address), holder.proxy.clone())).collect()
+    }
+
+    #[test]
+    fn an_address_stays_with_its_proxy_until_that_is_lost() {
+        let mut state = State::default();
+        for last in 1..=4 {
+            let balancer = LoadBalancer {
+                name: last.to_string(),
+                generation: 1,
+                address: Some(Ipv4Addr::new(10, 0, 0, last)),
+                ..LoadBalancer::default()
+            };
+            apply(&mut state, Command::Elb(elbv2::Command::PutBalancer(Box::new(balancer))));
+        }
+        let held = |pairs: [&str; 4]| (1..).zip(pairs.map(str::to_owned)).collect::<Vec<(u8, String)>>();
+        assert_eq!(settled(&mut state, &[live("a"), live("b")]), held(["a", "b", "a", "b"]));
+        assert_eq!(settled(&mut state, &[live("a"), live("b"), live("c")]), held(["a", "b", "a", "b"]));
+        assert_eq!(settled(&mut state, &[]), held(["a", "b", "a", "b"]), "nobody else is there");
+        let bare = Live { can_hold: false, ..live("d") };
+        assert_eq!(settled(&mut state, &[bare, live("b"), live("c")]), held(["c", "b", "c", "b"]));
+        let again = Live { predecessor: "b".to_owned(), ..live("e") };
+        assert_eq!(settled(&mut state, &[live("c"), again]), held(["c", "e", "c", "e"]));
+        apply(&mut state, Command::Elb(elbv2::Command::DeleteBalancer("1".to_owned())));
+        assert_eq!(state.elb().holders.len(), 3);
+    }
+}

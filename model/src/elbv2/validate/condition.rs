@@ -1,0 +1,207 @@
+//! Conditions of rules, and what rules make of requests.
+
+use core::net::Ipv6Addr;
+
+use berth_proto::elb::v2 as pb;
+use regex::RegexBuilder;
+
+use crate::core::error::ApiError;
+use crate::core::limits::REGEX_DEPTH;
+use crate::ec2::network::Block;
+use crate::elbv2::limits::{EXPRESSION_BYTES, VALUES_PER_RULE, WILDCARDS_PER_RULE};
+
+/// Characters of one value. Source: ELB API, `RuleCondition`.
+const VALUE_LENGTH: usize = 128;
+/// Characters of the name of a header, and of a method. Source: ELB API, `HttpHeaderConditionConfig`.
+const NAME_LENGTH: usize = 40;
+/// Characters of an expression and of what takes the place of its match. Source: ELB API, `RewriteConfig`.
+const REWRITE_LENGTH: usize = 1_024;
+/// Of these a rule has one at most. Source: ELB API, `RuleCondition`.
+const ONCE: [&str; 4] = ["http-request-method", "host-header", "path-pattern", "source-ip"];
+
+/// What a condition names, whatever its field.
+#[derive(Default)]
+struct Named {
+    values: Vec<String>,
+    expressions: Vec<String>,
+}
+
+/// Reads the conditions of a rule. Each has the member of its field then, which clients look into.
+pub(crate) fn parse(given: &[pb::RuleCondition]) -> Result<Vec<pb::RuleCondition>, ApiError> {
+    if given.is_empty() {
+        return Err(ApiError::invalid("A condition must be specified"));
+    }
+    let (mut parsed, mut values, mut wildcards): (Vec<pb::RuleCondition>, _, _) = (Vec::new(), 0, 0);
+    for condition in given {
+        let field = condition.field();
+        if ONCE.contains(&field) && parsed.iter().any(|known| known.field() == field) {
+            return Err(ApiError::invalid(format!("A rule can only have one '{field}' condition")));
+        }
+        let (condition, named) = one(condition)?;
+        values += named.values.len() + named.expressions.len();
+        if field != "http-request-method" {
+            let signs = named.values.iter().flat_map(|value| value.chars());
+            wildcards += signs.filter(|char| ['*', '?'].contains(char)).count();
+        }
+        parsed.push(condition);
+    }
+    if values > VALUES_PER_RULE || wildcards > WILDCARDS_PER_RULE {
+        return Err(ApiError::invalid(format!(
+            "A rule can have at most {VALUES_PER_RULE} condition values and {WILDCARDS_PER_RULE} wildcards"
+        )));
+    }
+    Ok(parsed)
+}
+
+fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError> {
+    let field = given.field();
+    let mut parsed = pb::RuleCondition { field: Some(field.to_owned()), ..pb::RuleCondition::default() };
+    let named = match field {
+        "host-header" | "path-pattern" => {
+            let is_host = field == "host-header";
+            let config = if is_host { &given.host_header_config } else { &given.path_pattern_config };
+            let named = patterns(given, config.as_ref());
+            let shown =
+                pb::PatternConfig { values: named.values.clone(), regex_values: named.expressions.clone() };
+            *if is_host { &mut parsed.host_header_config } else { &mut parsed.path_pattern_config } =
+                Some(shown);
+            // Clients of before there were configurations look here.
+            parsed.values.clone_from(&named.values);
+            named
+        }
+        "http-header" => {
+            let config = given.http_header_config.clone().unwrap_or_default();
+            let name = config.http_header_name();
+            if !is_token(name) || name.eq_ignore_ascii_case("host") {
+                return Err(ApiError::invalid(format!(
+                    "HTTP header name '{name}' must be that of a header, have at most {NAME_LENGTH} characters, and not be \
+                     Host, for which there is host-header"
+                )));
+            }
+            let expressions = if config.regex_values.is_empty() {
+                given.regex_values.clone()
+            } else {
+                config.regex_values.clone()
+            };
+            let named = Named { values: config.values.clone(), expressions };
+            let regex_values = named.expressions.clone();
+            parsed.http_header_config = Some(pb::HttpHeaderConfig { regex_values, ..config });
+            named
+        }
+        "http-request-method" => {
+            let config = given.http_request_method_config.clone().unwrap_or_default();
+            let is_method = |method: &String| {
+                let mut bytes = method.bytes();
+                method.len() <= NAME_LENGTH && bytes.all(|it| it.is_ascii_uppercase() || b"-_".contains(&it))
+            };
+            if let Some(wrong) = config.values.iter().find(|method| !is_method(method)) {
+                return Err(ApiError::invalid(format!("HTTP method '{wrong}' must be of A-Z, - and _")));
+            }
+            parsed.http_request_method_config = Some(config.clone());
+            Named { values: config.values, expressions: Vec::new() }
+        }
+        "source-ip" => {
+            let config = given.source_ip_config.clone().unwrap_or_default();
+            if let Some(wrong) = config.values.iter().find(|block| !is_block(block)) {
+                let text = format!("Source IP '{wrong}' must be a block of addresses such as 10.0.0.0/8");
+                return Err(ApiError::invalid(text));
+            }
+            parsed.source_ip_config = Some(config.clone());
+            Named { values: config.values, expressions: Vec::new() }
+        }
+        "query-string" => {
+            let config = given.query_string_config.clone().unwrap_or_default();
+            let text = |pair: &pb::QueryStringKeyValuePair| format!("{}{}", pair.key(), pair.value());
+            let values = config.values.iter().map(text).collect();
+            parsed.query_string_config = Some(config);
+            Named { values, expressions: Vec::new() }
+        }
+        other => {
+            return Err(ApiError::invalid(format!(
+                "Condition field '{other}' must be one of {}, http-header, query-string",
+                ONCE.join(", ")
+            )));
+        }
+    };
+    check(field, &named)?;
+    Ok((parsed, named))
+}
+
+/// What is said in the condition itself, or in the configuration of its field.
+fn patterns(given: &pb::RuleCondition, config: Option<&pb::PatternConfig>) -> Named {
+    let of = |own: &Vec<String>, configured: Option<&Vec<String>>| {
+        configured.filter(|values| !values.is_empty()).unwrap_or(own).clone()
+    };
+    Named {
+        values: of(&given.values, config.map(|config| &config.values)),
+        expressions: of(&given.regex_values, config.map(|config| &config.regex_values)),
+    }
+}
+
+fn check(field: &str, named: &Named) -> Result<(), ApiError> {
+    let all = || named.values.iter().chain(&named.expressions);
+    if all().next().is_none() || all().any(|value| value.is_empty()) {
+        return Err(ApiError::invalid("A condition value must be specified"));
+    }
+    let is_plain = |value: &String| value.bytes().all(|byte| (0x20..=0x7e).contains(&byte));
+    if let Some(wrong) = all().find(|value| value.len() > VALUE_LENGTH || !is_plain(value)) {
+        return Err(ApiError::invalid(format!(
+            "The value '{wrong}' of condition {field} must have at most {VALUE_LENGTH} printable characters"
+        )));
+    }
+    named.expressions.iter().try_for_each(|expression| check_expression(expression))
+}
+
+/// Proxies read it with the same library and the same bound.
+fn check_expression(expression: &str) -> Result<(), ApiError> {
+    let read = RegexBuilder::new(expression).size_limit(EXPRESSION_BYTES).nest_limit(REGEX_DEPTH).build();
+    read.map(drop).map_err(|error| {
+        ApiError::invalid(format!("The regular expression '{expression}' cannot be used: {error}"))
+    })
+}
+
+/// Reads what a rule makes of requests: one rewrite of the host, and one of path and query.
+pub(super) fn transforms(given: &[pb::RuleTransform]) -> Result<Vec<pb::RuleTransform>, ApiError> {
+    let mut parsed: Vec<pb::RuleTransform> = Vec::new();
+    for transform in given {
+        let kind = transform.r#type();
+        let config = match kind {
+            "host-header-rewrite" => &transform.host_header_rewrite_config,
+            "url-rewrite" => &transform.url_rewrite_config,
+            other => {
+                let text = format!("Transform type '{other}' must be host-header-rewrite or url-rewrite");
+                return Err(ApiError::invalid(text));
+            }
+        };
+        if parsed.iter().any(|known| known.r#type() == kind) {
+            return Err(ApiError::invalid(format!("A rule can only have one '{kind}' transform")));
+        }
+        let [rewrite] = config.as_ref().map(|config| config.rewrites.as_slice()).unwrap_or_default() else {
+            return Err(ApiError::invalid(format!("A '{kind}' transform must have one rewrite")));
+        };
+        let is_short = rewrite.regex().len() <= REWRITE_LENGTH && rewrite.replace().len() <= REWRITE_LENGTH;
+        if rewrite.regex().is_empty() || !is_short {
+            return Err(ApiError::invalid(format!(
+                "A rewrite must have a Regex, and at most {REWRITE_LENGTH} characters in it and in Replace"
+            )));
+        }
+        check_expression(rewrite.regex())?;
+        parsed.push(transform.clone());
+    }
+    Ok(parsed)
+}
+
+/// As the names of headers are. Source: RFC 9110 section 5.6.2.
+fn is_token(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+fn is_block(text: &str) -> bool {
+    let is_v6 = || {
+        let (address, prefix) = text.split_once('/')?;
+        let prefix = prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 128);
+        address.parse::<Ipv6Addr>().ok().zip(prefix)
+    };
+    text.parse::<Block>().is_ok() || is_v6().is_some()
+}

@@ -1,0 +1,313 @@
+//! Listeners.
+
+use core::net::Ipv4Addr;
+
+use berth_proto::elb::v2 as pb;
+
+use super::{balancer, next, paged, put, put_checked, tag, too_many};
+use crate::core::error::{ApiError, Exception};
+use crate::core::wire::Wire;
+use crate::elbv2::address::{Audience, Pool};
+use crate::elbv2::attribute::Attributes;
+use crate::elbv2::limits::{CERTIFICATES_PER_LISTENER, LISTENERS_PER_BALANCER};
+use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
+
+/// A load balancer by its name, and the id of one of its listeners.
+pub type Subject = (String, u64);
+
+/// CreateListener. The same call again changes nothing.
+pub fn create(
+    request: &pb::CreateListenerRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<Subject> {
+    let arn = request.load_balancer_arn();
+    let balancer = balancer(arn, view)?;
+    let port = port(request.port)?;
+    let spec = spec(
+        pb::Listener {
+            protocol: request.protocol.clone(),
+            default_actions: request.default_actions.clone(),
+            certificates: request.certificates.clone(),
+            ssl_policy: request.ssl_policy.clone(),
+            ..pb::Listener::default()
+        },
+        balancer,
+        view,
+    )?;
+    if let Some(known) = balancer.listeners.iter().find(|known| known.port == port) {
+        if *known.spec == spec {
+            return Ok(((balancer.name.clone(), known.id), None));
+        }
+        let text = format!("A listener already exists on this port for this load balancer '{arn}'");
+        return Err(ApiError::new(Exception::DuplicateListener, text));
+    }
+    let address = free(port, balancer, &admission.pool, view)?;
+    if balancer.listeners.len() >= LISTENERS_PER_BALANCER {
+        let what = "listeners of a load balancer";
+        return Err(too_many(Exception::TooManyListeners, what, LISTENERS_PER_BALANCER));
+    }
+    let (mut next, id) = (LoadBalancer { address, ..next(balancer) }, admission.ids.short());
+    let settings = Settings::tagged(tag::parse(&request.tags)?);
+    next.listeners.push(Listener { id, port, spec: Wire::new(spec), settings, ..Listener::default() });
+    Ok(((next.name.clone(), id), Some(put_checked(next)?)))
+}
+
+/// The next generation of a load balancer, which has one more listener. Its certificate may still be to be issued: until then it answers nobody.
+pub(crate) fn open(
+    balancer: &LoadBalancer,
+    number: i32,
+    certificate: Option<&str>,
+    actions: &[pb::Action],
+    view: &State,
+    admission: &mut Admission,
+) -> Result<LoadBalancer, ApiError> {
+    let port = port(Some(number))?;
+    let protocol = if certificate.is_some() { "HTTPS" } else { "HTTP" };
+    let named = |arn: &str| pb::Certificate { certificate_arn: Some(arn.to_owned()), is_default: None };
+    let spec = pb::Listener {
+        protocol: Some(protocol.to_owned()),
+        default_actions: super::action::parse(actions, protocol, view)?,
+        certificates: certificate.map(named).into_iter().collect(),
+        ssl_policy: certificate.map(|_| tls_policy::DEFAULT.to_owned()),
+        ..pb::Listener::default()
+    };
+    let address = free(port, balancer, &admission.pool, view)?;
+    let mut next = LoadBalancer { address, ..next(balancer) };
+    next.listeners.push(Listener {
+        id: admission.ids.short(),
+        port,
+        spec: Wire::new(spec),
+        ..Listener::default()
+    });
+    Ok(next)
+}
+
+/// DescribeListeners: each with its load balancer.
+pub fn describe<'a>(
+    request: &pb::DescribeListenersRequest,
+    view: &'a State,
+) -> Listed<(&'a LoadBalancer, &'a Listener)> {
+    let found: Vec<_> = if request.listener_arns.is_empty() {
+        let balancer = balancer(request.load_balancer_arn(), view)?;
+        balancer.listeners.iter().map(|listener| (balancer, listener)).collect()
+    } else {
+        request.listener_arns.iter().map(|arn| find(arn, view)).collect::<Result<_, _>>()?
+    };
+    let asked = (request.marker.as_deref(), request.page_size);
+    paged(found, asked, |(balancer, listener)| format!("{} {:05}", balancer.name, listener.port))
+}
+
+/// The listener of an ARN, with its load balancer.
+pub(super) fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listener), ApiError> {
+    let found = view.elb().listener(arn, view.scope());
+    found.ok_or_else(|| ApiError::new(Exception::ListenerNotFound, "One or more listeners not found"))
+}
+
+/// ModifyListener. What is not given stays.
+pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Subject> {
+    let (balancer, known) = find(request.listener_arn(), view)?;
+    let port = request.port.map_or(Ok(known.port), |given| port(Some(given)))?;
+    if balancer.listeners.iter().any(|other| other.id != known.id && other.port == port) {
+        return Err(ApiError::invalid(format!("Listener port '{port}' is already in use")));
+    }
+    free(port, balancer, &Pool::default(), view)?;
+    let mut wanted = known.spec.to_owned_message();
+    if request.protocol.as_deref().is_some_and(|protocol| protocol != wanted.protocol()) {
+        // What belongs to TLS ends with it, and has to be said anew.
+        let default_actions = std::mem::take(&mut wanted.default_actions);
+        wanted =
+            pb::Listener { protocol: request.protocol.clone(), default_actions, ..pb::Listener::default() };
+    }
+    wanted.ssl_policy = request.ssl_policy.clone().or(wanted.ssl_policy);
+    if !request.default_actions.is_empty() {
+        wanted.default_actions.clone_from(&request.default_actions);
+    }
+    if !request.certificates.is_empty() {
+        wanted.certificates.clone_from(&request.certificates);
+    }
+    let spec = Wire::new(spec(wanted, balancer, view)?);
+    let next = changed(balancer, known.id, |listener| (listener.port, listener.spec) = (port, spec));
+    Ok(((next.name.clone(), known.id), put_checked(next)?))
+}
+
+/// DeleteListener, with its rules.
+pub fn delete(request: &pb::DeleteListenerRequest, view: &State) -> Accepted<()> {
+    let (balancer, known) = find(request.listener_arn(), view)?;
+    let mut next = next(balancer);
+    next.listeners.retain(|listener| listener.id != known.id);
+    Ok(((), put(next)))
+}
+
+/// DescribeListenerAttributes.
+pub fn attributes(
+    request: &pb::DescribeListenerAttributesRequest,
+    view: &State,
+) -> Result<Vec<pb::Attribute>, ApiError> {
+    let (balancer, listener) = find(request.listener_arn(), view)?;
+    Ok(balancer.listener_attributes(listener).shown())
+}
+
+/// ModifyListenerAttributes: all that it has then.
+pub fn modify_attributes(
+    request: &pb::ModifyListenerAttributesRequest,
+    view: &State,
+) -> Accepted<Vec<pb::Attribute>> {
+    let (balancer, known) = find(request.listener_arn(), view)?;
+    let kind = known.kind();
+    let set = kind.set(&known.settings.attributes, &request.attributes)?;
+    let shown = Attributes::of(kind, &set).shown();
+    let next = changed(balancer, known.id, |listener| listener.settings.attributes = set);
+    Ok((shown, put(next)))
+}
+
+/// The next generation of a load balancer, one listener of which is other than before.
+pub(crate) fn changed(balancer: &LoadBalancer, id: u64, change: impl FnOnce(&mut Listener)) -> LoadBalancer {
+    let mut next = next(balancer);
+    next.listeners.iter_mut().find(|listener| listener.id == id).map(change);
+    next
+}
+
+fn port(given: Option<i32>) -> Result<u16, ApiError> {
+    let port = given.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+    port.ok_or_else(|| ApiError::invalid("A port from 1 to 65535 must be specified"))
+}
+
+/// The address that a load balancer has with this port. Those without one of their own share the addresses of the hosts with a proxy, where a
+/// port is one's alone. On a single machine, a new one whose port is taken there gets an address that only this machine reaches.
+fn free(port: u16, balancer: &LoadBalancer, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, ApiError> {
+    let mut others = view.elb().balancers().filter(|other| other.name != balancer.name);
+    let has_it = |other: &&LoadBalancer| {
+        let (ours, theirs) = (&balancer.spec.host_addresses, &other.spec.host_addresses);
+        let overlaps = ours.is_empty() || theirs.is_empty() || ours.iter().any(|one| theirs.contains(one));
+        overlaps
+            && other.address == balancer.address
+            && other.listeners.iter().any(|listener| listener.port == port)
+    };
+    let Some(other) = others.find(has_it) else { return Ok(balancer.address) };
+    let own = pool.choose(Audience::Machine, view.elb()).filter(|_| balancer.listeners.is_empty());
+    own.map(Some).ok_or_else(|| {
+        let text = format!(
+            "Port {port} is that of load balancer '{}', and both listen at the addresses of the hosts: choose another port, \
+             delete that listener, or give new load balancers addresses of their own, which --traffic-addresses of controllers \
+             sets aside. Rules let several services share one.",
+            other.name
+        );
+        ApiError::new(Exception::InvalidConfigurationRequest, text)
+    })
+}
+
+/// A listener as it is shown: with one certificate and a policy if it speaks TLS, and neither otherwise.
+fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb::Listener, ApiError> {
+    let is_secure = match (given.protocol(), balancer.is_network()) {
+        ("HTTP", false) | ("TCP" | "UDP" | "TCP_UDP", true) => false,
+        ("HTTPS", false) | ("TLS", true) => true,
+        ("QUIC" | "TCP_QUIC", true) => {
+            return Err(unsupported("A listener for QUIC"));
+        }
+        (other, is_network) => {
+            let allowed = if is_network { "TCP, TLS, UDP, TCP_UDP" } else { "HTTP, HTTPS" };
+            return Err(ApiError::invalid(format!("Protocol '{other}' must be one of '{allowed}'")));
+        }
+    };
+    let default_actions = super::action::parse(&given.default_actions, given.protocol(), view)?;
+    let policy = given.ssl_policy().to_owned();
+    if !is_secure {
+        if !given.certificates.is_empty() || !policy.is_empty() {
+            let text = "A certificate and an SSL policy can be specified for HTTPS and TLS listeners only";
+            return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+        }
+        return Ok(pb::Listener { default_actions, ..given });
+    }
+    let [certificate] = given.certificates.as_slice() else {
+        return Err(ApiError::invalid(
+            "Exactly one certificate must be specified for HTTPS and TLS listeners",
+        ));
+    };
+    let arn = certificate.certificate_arn();
+    check_certificate(arn, view)?;
+    let policy = if policy.is_empty() { tls_policy::DEFAULT.to_owned() } else { policy };
+    if !tls_policy::is_known(&policy) {
+        let text = format!("SSL policy '{policy}' not found");
+        return Err(ApiError::new(Exception::SslPolicyNotFound, text));
+    }
+    let certificate = pb::Certificate { certificate_arn: Some(arn.to_owned()), is_default: None };
+    Ok(pb::Listener { default_actions, certificates: vec![certificate], ssl_policy: Some(policy), ..given })
+}
+
+fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
+    // Clients that have just requested one ask again as long as it is not found.
+    let text = match view.certificate(arn) {
+        Some(known) if known.is_issued() => return Ok(()),
+        Some(_) => format!("Certificate '{arn}' not found among those that are issued: it is still to be"),
+        None => format!("Certificate '{arn}' not found"),
+    };
+    Err(ApiError::new(Exception::CertificateNotFound, text))
+}
+
+/// AddListenerCertificates: those that it gets. One that it has already stays.
+pub fn add_certificates(
+    request: &pb::AddListenerCertificatesRequest,
+    view: &State,
+) -> Accepted<Vec<pb::Certificate>> {
+    let (balancer, known) = find(request.listener_arn(), view)?;
+    if known.spec.certificates.is_empty() {
+        return Err(ApiError::invalid("Certificates can be added to HTTPS and TLS listeners only"));
+    }
+    let mut certificates = known.certificates.clone();
+    for arn in request.certificates.iter().map(pb::Certificate::certificate_arn) {
+        check_certificate(arn, view)?;
+        if !known.certificates().any(|has| has == arn) {
+            certificates.push(arn.to_owned());
+        }
+    }
+    if certificates.len() > CERTIFICATES_PER_LISTENER {
+        let what = "certificates of a listener";
+        return Err(too_many(Exception::TooManyCertificates, what, CERTIFICATES_PER_LISTENER));
+    }
+    let next = changed(balancer, known.id, |listener| listener.certificates = certificates);
+    let shown = |one: &pb::Certificate| pb::Certificate { is_default: Some(false), ..one.clone() };
+    Ok((request.certificates.iter().map(shown).collect(), put(next)))
+}
+
+/// RemoveListenerCertificates. The default one stays.
+pub fn remove_certificates(request: &pb::RemoveListenerCertificatesRequest, view: &State) -> Accepted<()> {
+    let (balancer, known) = find(request.listener_arn(), view)?;
+    let goes = |arn: &str| request.certificates.iter().any(|one| one.certificate_arn() == arn);
+    if known.spec.certificates.iter().any(|default| goes(default.certificate_arn())) {
+        let text = "The default certificate of a listener cannot be removed";
+        return Err(ApiError::new(Exception::OperationNotPermitted, text));
+    }
+    let next = changed(balancer, known.id, |listener| listener.certificates.retain(|arn| !goes(arn)));
+    Ok(((), put(next)))
+}
+
+/// DescribeListenerCertificates: all, and which is the default.
+pub fn certificates(
+    request: &pb::DescribeListenerCertificatesRequest,
+    view: &State,
+) -> Listed<pb::Certificate> {
+    let (_, listener) = find(request.listener_arn(), view)?;
+    let shown = |(place, arn): (usize, &str)| pb::Certificate {
+        certificate_arn: Some(arn.to_owned()),
+        is_default: Some(place == 0),
+    };
+    let all = listener.certificates().enumerate().map(shown).collect();
+    let asked = (request.marker.as_deref(), request.page_size);
+    paged(all, asked, |one| one.certificate_arn().to_owned())
+}
+
+/// DescribeSSLPolicies.
+pub fn policies(request: &pb::DescribeSslPoliciesRequest) -> Listed<pb::SslPolicy> {
+    if let Some(unknown) = request.names.iter().find(|name| !tls_policy::is_known(name)) {
+        let text = format!("SSL policy '{unknown}' not found");
+        return Err(ApiError::new(Exception::SslPolicyNotFound, text));
+    }
+    let is_wanted = |policy: &pb::SslPolicy| {
+        request.names.is_empty() || request.names.iter().any(|name| name == policy.name())
+    };
+    let found = tls_policy::shown().into_iter().filter(is_wanted).collect();
+    paged(found, (request.marker.as_deref(), request.page_size), |policy| policy.name().to_owned())
+}

@@ -1,0 +1,187 @@
+//! Rules of listeners.
+
+use berth_proto::elb::v2 as pb;
+
+use super::listener::{changed, find as find_listener};
+use super::{action, condition, paged, put_checked, tag, too_many};
+use crate::core::error::{ApiError, Exception};
+use crate::core::limits::RULES_PER_BALANCER;
+use crate::core::wire::Wire;
+use crate::elbv2::{Listener, LoadBalancer, Rule, Settings};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Listed};
+
+/// Source: ELB API, `CreateRule.Priority`.
+const PRIORITIES: std::ops::RangeInclusive<i32> = 1..=50_000;
+
+/// CreateRule: its ARN.
+pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Admission) -> Accepted<String> {
+    let (balancer, listener) = find_listener(request.listener_arn(), view)?;
+    if balancer.is_network() {
+        let text = "Listeners of network load balancers have no rules but their default one";
+        return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+    }
+    let priority = priority(request.priority)?;
+    let spec = pb::Rule {
+        conditions: condition::parse(&request.conditions)?,
+        actions: action::parse(&request.actions, listener.spec.protocol(), view)?,
+        transforms: condition::transforms(&request.transforms)?,
+        ..pb::Rule::default()
+    };
+    if listener.rules.contains_key(&priority) {
+        return Err(in_use(priority));
+    }
+    if balancer.listeners.iter().map(|listener| listener.rules.len()).sum::<usize>() >= RULES_PER_BALANCER {
+        return Err(too_many(Exception::TooManyRules, "rules of a load balancer", RULES_PER_BALANCER));
+    }
+    let settings = Settings::tagged(tag::parse(&request.tags)?);
+    let rule = Rule { id: admission.ids.short(), spec: Wire::new(spec), settings };
+    let arn = balancer.rule_arn(listener, rule.id, view.scope());
+    let next = changed(balancer, listener.id, |listener| drop(listener.rules.insert(priority, rule)));
+    Ok((arn, put_checked(next)?))
+}
+
+/// DescribeRules: those of a listener, its default included, or some by their ARNs.
+pub fn describe(request: &pb::DescribeRulesRequest, view: &State) -> Listed<pb::Rule> {
+    let mut found = Vec::new();
+    if request.rule_arns.is_empty() {
+        let (balancer, listener) = find_listener(request.listener_arn(), view)?;
+        found.extend(listener.rules.keys().map(|priority| shown(balancer, listener, Some(*priority), view)));
+        found.push(shown(balancer, listener, None, view));
+    }
+    for arn in &request.rule_arns {
+        let (balancer, listener, priority) = find(arn, view)?;
+        found.push(shown(balancer, listener, priority, view));
+    }
+    let asked = (request.marker.as_deref(), request.page_size);
+    // The default comes after all numbers.
+    paged(found, asked, |rule| format!("{:0>7} {}", rule.priority(), rule.rule_arn()))
+}
+
+/// Some rules, as they are.
+pub fn shown_by_arn(arns: &[String], view: &State) -> Result<Vec<pb::Rule>, ApiError> {
+    let one = |arn: &String| {
+        let (balancer, listener, priority) = find(arn, view)?;
+        Ok(shown(balancer, listener, priority, view))
+    };
+    arns.iter().map(one).collect()
+}
+
+/// ModifyRule: its ARN. What is given replaces what was there.
+pub fn modify(request: &pb::ModifyRuleRequest, view: &State) -> Accepted<String> {
+    let arn = request.rule_arn();
+    let (balancer, listener, rule) =
+        find_own(arn, "modified: change the default actions of its listener", view)?;
+    let mut spec = rule.spec.to_owned_message();
+    if !request.conditions.is_empty() {
+        spec.conditions = condition::parse(&request.conditions)?;
+    }
+    if !request.actions.is_empty() {
+        spec.actions = action::parse(&request.actions, listener.spec.protocol(), view)?;
+    }
+    if request.reset_transforms() {
+        if !request.transforms.is_empty() {
+            return Err(ApiError::invalid("Transforms and ResetTransforms cannot both be specified"));
+        }
+        spec.transforms = Vec::new();
+    } else if !request.transforms.is_empty() {
+        spec.transforms = condition::transforms(&request.transforms)?;
+    }
+    let next = changed(balancer, listener.id, |listener| {
+        for known in listener.rules.values_mut().filter(|known| known.id == rule.id) {
+            known.spec = Wire::new(spec.clone());
+        }
+    });
+    Ok((arn.to_owned(), put_checked(next)?))
+}
+
+/// DeleteRule.
+pub fn delete(request: &pb::DeleteRuleRequest, view: &State) -> Accepted<()> {
+    let (balancer, listener, rule) = find_own(request.rule_arn(), "deleted", view)?;
+    let next =
+        changed(balancer, listener.id, |listener| listener.rules.retain(|_, known| known.id != rule.id));
+    Ok(((), put_checked(next)?))
+}
+
+/// SetRulePriorities, all at once: rules can change places. The ARNs of those that did.
+pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> Accepted<Vec<String>> {
+    let first = request.rule_priorities.first().map(|pair| pair.rule_arn().to_owned());
+    let first = first.ok_or_else(|| ApiError::invalid("A rule priority must be specified"))?;
+    let (balancer, listener, _) = find_own(&first, "given a priority", view)?;
+    let (mut moved, mut rules) = (Vec::new(), listener.rules.clone());
+    for pair in &request.rule_priorities {
+        let (_, of, rule) = find_own(pair.rule_arn(), "given a priority", view)?;
+        if of.id != listener.id {
+            return Err(ApiError::invalid("All rules must be of the same listener"));
+        }
+        rules.retain(|_, known| known.id != rule.id);
+        moved.push((priority(pair.priority)?, rule.clone()));
+    }
+    for (priority, rule) in moved {
+        if rules.insert(priority, rule).is_some() {
+            return Err(in_use(priority));
+        }
+    }
+    let next = changed(balancer, listener.id, |listener| listener.rules = rules);
+    let arns = request.rule_priorities.iter().map(|pair| pair.rule_arn().to_owned()).collect();
+    Ok((arns, put_checked(next)?))
+}
+
+/// What was set of a rule; of the default one, of its listener.
+pub(super) fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
+    let (_, listener, priority) = find(arn, view)?;
+    let rule = priority.and_then(|priority| listener.rules.get(&priority));
+    Ok(rule.map_or(&listener.settings, |rule| &rule.settings))
+}
+
+fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listener, Option<u32>), ApiError> {
+    let found = view.elb().rule(arn, view.scope());
+    found.ok_or_else(|| ApiError::new(Exception::BalancerRuleNotFound, "One or more rules not found"))
+}
+
+/// One that somebody made: the default rule belongs to its listener.
+fn find_own<'a>(
+    arn: &str,
+    done: &str,
+    view: &'a State,
+) -> Result<(&'a LoadBalancer, &'a Listener, &'a Rule), ApiError> {
+    let (balancer, listener, priority) = find(arn, view)?;
+    let rule = priority.and_then(|priority| listener.rules.get(&priority));
+    let rule = rule.ok_or_else(|| {
+        let text = format!("Default rule '{arn}' cannot be {done}");
+        ApiError::new(Exception::OperationNotPermitted, text)
+    })?;
+    Ok((balancer, listener, rule))
+}
+
+fn shown(balancer: &LoadBalancer, listener: &Listener, priority: Option<u32>, view: &State) -> pb::Rule {
+    let arn = |id| Some(balancer.rule_arn(listener, id, view.scope()));
+    match priority.and_then(|priority| Some((priority, listener.rules.get(&priority)?))) {
+        Some((priority, rule)) => pb::Rule {
+            rule_arn: arn(rule.id),
+            priority: Some(priority.to_string()),
+            is_default: Some(false),
+            actions: action::shown(&rule.spec.actions),
+            ..rule.spec.to_owned_message()
+        },
+        None => pb::Rule {
+            rule_arn: arn(listener.id),
+            priority: Some("default".to_owned()),
+            is_default: Some(true),
+            actions: action::shown(&listener.spec.default_actions),
+            ..pb::Rule::default()
+        },
+    }
+}
+
+fn priority(given: Option<i32>) -> Result<u32, ApiError> {
+    let valid = given.filter(|priority| PRIORITIES.contains(priority)).and_then(|it| u32::try_from(it).ok());
+    valid.ok_or_else(|| {
+        let (from, to) = (PRIORITIES.start(), PRIORITIES.end());
+        ApiError::invalid(format!("A priority from {from} to {to} must be specified"))
+    })
+}
+
+fn in_use(priority: u32) -> ApiError {
+    ApiError::new(Exception::PriorityInUse, format!("Priority '{priority}' is currently in use"))
+}

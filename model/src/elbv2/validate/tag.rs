@@ -1,0 +1,94 @@
+//! Tags of load balancers, listeners, rules and target groups.
+
+use berth_proto::elb::v2 as pb;
+
+use super::{Tags, listener, next, put, rule, target_group};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::elbv2::{self, Settings, TargetGroup};
+use crate::state::State;
+use crate::validate::Accepted;
+
+/// Resources that one call names. Source: ELB API, `DescribeTags.ResourceArns`.
+const RESOURCES: usize = 20;
+
+/// The tags that something is made with, by their keys.
+pub(super) fn parse(tags: &[pb::Tag]) -> Result<Tags, ApiError> {
+    of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
+}
+
+/// Of AddTags and RemoveTags: what becomes of the tags of one resource. A tag with the key of one that is there takes its place.
+pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let mut tags = settings(arn, view)?.tags.clone();
+    tags.retain(|key, _| !remove.contains(key));
+    tags.extend(parse(put_tags)?);
+    if tags.len() > TAGS_PER_RESOURCE {
+        let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags");
+        return Err(ApiError::new(Exception::TooManyTags, text));
+    }
+    let tables = view.elb();
+    if let Some(group) = tables.group(arn, view.scope()) {
+        let settings = Settings { tags, ..group.settings.clone() };
+        return Ok(((), put_group(TargetGroup { settings, ..group.clone() })));
+    }
+    if let Some((balancer, known)) = tables.listener(arn, view.scope()) {
+        let next = listener::changed(balancer, known.id, |listener| listener.settings.tags = tags);
+        return Ok(((), put(next)));
+    }
+    if let Some((balancer, known, priority)) = tables.rule(arn, view.scope()) {
+        let next = listener::changed(balancer, known.id, |listener| match priority {
+            Some(priority) => {
+                listener.rules.entry(priority).and_modify(|rule| rule.settings.tags = tags);
+            }
+            None => listener.settings.tags = tags,
+        });
+        return Ok(((), put(next)));
+    }
+    let mut next = next(super::balancer(arn, view)?);
+    next.settings.tags = tags;
+    Ok(((), put(next)))
+}
+
+/// The command for a target group that changed.
+pub(super) fn put_group(group: TargetGroup) -> Command {
+    let next = TargetGroup { generation: group.generation + 1, ..group };
+    Command::Elb(elbv2::Command::PutGroup(Box::new(next)))
+}
+
+/// DescribeTags.
+pub fn describe(arns: &[String], view: &State) -> Result<Vec<pb::TagDescription>, ApiError> {
+    check_resources(arns)?;
+    let one = |arn: &String| {
+        let tag =
+            |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+        let tags = settings(arn, view)?.tags.iter().map(tag).collect();
+        Ok(pb::TagDescription { resource_arn: Some(arn.clone()), tags })
+    };
+    arns.iter().map(one).collect()
+}
+
+/// Refuses a call about no resource, about too many, or about one that is not there.
+pub fn check(arns: &[String], view: &State) -> Result<(), ApiError> {
+    check_resources(arns)?;
+    arns.iter().try_for_each(|arn| settings(arn, view).map(drop))
+}
+
+fn check_resources(arns: &[String]) -> Result<(), ApiError> {
+    if (1..=RESOURCES).contains(&arns.len()) {
+        return Ok(());
+    }
+    Err(ApiError::invalid(format!("Between 1 and {RESOURCES} resource ARNs must be specified")))
+}
+
+/// What was set of the resource of an ARN. The default rule has the tags of its listener.
+fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
+    let resource = arn.splitn(6, ':').nth(5).unwrap_or_default();
+    match resource.split('/').next().unwrap_or_default() {
+        "targetgroup" => target_group::find(arn, view).map(|group| &group.settings),
+        "listener" => listener::find(arn, view).map(|(_, listener)| &listener.settings),
+        "listener-rule" => rule::settings(arn, view),
+        "loadbalancer" => super::balancer(arn, view).map(|balancer| &balancer.settings),
+        _ => Err(ApiError::invalid(format!("'{arn}' is not a valid ARN of a resource with tags"))),
+    }
+}

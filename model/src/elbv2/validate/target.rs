@@ -1,0 +1,274 @@
+//! Targets: who is registered by hand, and how all of them are.
+
+use core::net::{Ipv4Addr, SocketAddrV4};
+use std::collections::BTreeMap;
+
+use berth_proto::elb::v2 as pb;
+use berth_proto::traffic::v1 as wire;
+use wire::TargetHealth as Seen;
+
+use super::tag::put_group;
+use super::{target_group, too_many};
+use crate::core::error::{ApiError, Exception};
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::elbv2::limits::TARGETS_PER_GROUP;
+use crate::elbv2::view::target::{places, registered};
+use crate::elbv2::{Standing, Target, TargetGroup};
+use crate::state::State;
+use crate::validate::Accepted;
+
+/// RegisterTargets. One that is registered already stays.
+pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<()> {
+    let group = target_group::find(request.target_group_arn(), view)?;
+    let mut targets = group.targets.clone();
+    for given in &request.targets {
+        let target = target(given, group)?;
+        targets.retain(|known| (&known.id, known.port) != (&target.id, target.port));
+        targets.push(target);
+    }
+    targets.sort_unstable();
+    if targets.len() > TARGETS_PER_GROUP {
+        return Err(too_many(Exception::TooManyTargets, "targets of a target group", TARGETS_PER_GROUP));
+    }
+    let next = TargetGroup { targets, ..group.clone() };
+    let mut lost = registered(view, &next).filter(|(_, address)| address.is_none());
+    if let Some((target, _)) = lost.next() {
+        return Err(ApiError::new(
+            Exception::InvalidTarget,
+            format!(
+                "The following targets are not in a running state and cannot be registered: '{}'",
+                target.id
+            ),
+        ));
+    }
+    drop(lost);
+    Ok(((), put_group(next)))
+}
+
+/// DeregisterTargets. One that is not there is no mistake; a task of a service leaves with the service's say alone.
+pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accepted<()> {
+    let group = target_group::find(request.target_group_arn(), view)?;
+    let mut targets = group.targets.clone();
+    let of_tasks = known(group, view);
+    for given in &request.targets {
+        let target = target(given, group)?;
+        let before = targets.len();
+        targets.retain(|known| (&known.id, known.port) != (&target.id, target.port));
+        let is_it = |known: &Known<'_>| known.is(&target.id, Some(target.port));
+        if let Some(task) = of_tasks.iter().filter(|_| before == targets.len()).find(|known| is_it(known)) {
+            let service = task.task.and_then(Task::service).map(|key| key.name.to_string());
+            let text = format!(
+                "Target '{}:{}' is a task of service '{}': it leaves when the task stops",
+                target.id,
+                target.port,
+                service.unwrap_or_default()
+            );
+            return Err(ApiError::new(Exception::OperationNotPermitted, text));
+        }
+    }
+    Ok(((), put_group(TargetGroup { targets, ..group.clone() })))
+}
+
+/// As a client names it: without a port it is the group's.
+fn target(given: &pb::TargetDescription, group: &TargetGroup) -> Result<Target, ApiError> {
+    let port = given.port.unwrap_or_else(|| group.spec.port());
+    let port = u16::try_from(port).ok().filter(|port| *port > 0);
+    let port = port.ok_or_else(|| ApiError::invalid("The port of a target must be from 1 to 65535"))?;
+    let id = given.id();
+    if group.spec.target_type() == "ip" && id.parse::<Ipv4Addr>().is_err() {
+        let text = format!("The IP address '{id}' is not a valid IPv4 address");
+        return Err(ApiError::new(Exception::InvalidTarget, text));
+    }
+    Ok(Target { id: id.to_owned(), port, zone: given.availability_zone().to_owned() })
+}
+
+/// Somebody in a target group.
+struct Known<'a> {
+    /// As clients call it.
+    id: String,
+    port: u16,
+    zone: Option<String>,
+    address: Option<SocketAddrV4>,
+    /// None for what was registered by hand.
+    task: Option<&'a Task>,
+    /// It gets nothing new, and some requests of before are under way.
+    is_leaving: bool,
+}
+
+// === impl Known ===
+
+impl Known<'_> {
+    fn is(&self, id: &str, port: Option<u16>) -> bool {
+        self.id == id && port.is_none_or(|port| self.port == port)
+    }
+}
+
+/// All that are in a target group, and those that are about to leave it.
+fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
+    let arn = group.arn(view.scope());
+    let is_of_hosts = group.spec.target_type() == "instance";
+    let mut all = Vec::new();
+    for service in view.services().filter(|service| service.is_balanced()) {
+        for task in view.tasks_of(&service.key).filter(|task| task.is_running() || task.is_held()) {
+            let host = view.instance(task.instance);
+            let host_name = || {
+                let host = host.filter(|_| is_of_hosts)?;
+                Some(host.spec.ec2_instance_id.clone().unwrap_or_else(|| host.id.to_string()))
+            };
+            let places = places(view, service, task).into_iter().filter(|(group, _)| *group == arn);
+            all.extend(places.map(|(_, address)| Known {
+                id: host_name().unwrap_or_else(|| address.ip().to_string()),
+                port: address.port(),
+                zone: host.map(|host| host.zone().to_owned()),
+                address: Some(address),
+                task: Some(task),
+                is_leaving: task.desired == DesiredStatus::Stopped,
+            }));
+        }
+    }
+    all.extend(registered(view, group).map(|(target, address)| Known {
+        id: target.id.clone(),
+        port: target.port,
+        zone: Some(target.zone.clone()).filter(|zone| !zone.is_empty()),
+        address,
+        task: None,
+        is_leaving: false,
+    }));
+    all
+}
+
+/// Who was taken out by hand, at an address where a proxy still has requests.
+fn leaving<'a>(address: &str, group: &TargetGroup, view: &State) -> Option<Known<'a>> {
+    let address: SocketAddrV4 = address.parse().ok()?;
+    let host = view.instances().find(|host| {
+        let own = host.address.or_else(|| host.network.map(|place| place.address));
+        group.spec.target_type() == "instance" && own == Some(*address.ip())
+    });
+    let id = host.map(|host| host.spec.ec2_instance_id.clone().unwrap_or_else(|| host.id.to_string()));
+    Some(Known {
+        id: id.unwrap_or_else(|| address.ip().to_string()),
+        port: address.port(),
+        zone: None,
+        address: Some(address),
+        task: None,
+        is_leaving: true,
+    })
+}
+
+/// DescribeTargetHealth, from what proxies said last. One that is asked for and not there is told as such.
+pub fn health(
+    request: &pb::DescribeTargetHealthRequest,
+    view: &State,
+    proxies: &[wire::Report],
+) -> Result<Vec<pb::TargetHealthDescription>, ApiError> {
+    let group = target_group::find(request.target_group_arn(), view)?;
+    let arn = group.arn(view.scope());
+    let is_used = view.elb().users(&arn).next().is_some();
+    let mut seen: BTreeMap<&str, Vec<&wire::TargetReport>> = BTreeMap::new();
+    for target in proxies.iter().flat_map(|report| &report.targets).filter(|one| one.target_group == arn) {
+        seen.entry(&target.address).or_default().push(target);
+    }
+    let mut known = known(group, view);
+    for (address, reports) in &seen {
+        let is_known = known.iter().any(|one| one.address.is_some_and(|own| own.to_string() == **address));
+        if !is_known && reports.iter().any(|report| report.health() == Seen::Draining) {
+            known.extend(leaving(address, group, view));
+        }
+    }
+    let describe = |one: &Known<'_>| {
+        let address = one.address.map(|address| address.to_string()).unwrap_or_default();
+        let seen = seen.get(address.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let health = if is_used { judge(one, seen) } else { Health::UNUSED };
+        description(one, group, health)
+    };
+    if request.targets.is_empty() {
+        return Ok(known.iter().map(describe).collect());
+    }
+    let asked = |given: &pb::TargetDescription| {
+        let port = given.port.and_then(|port| u16::try_from(port).ok());
+        let found = known.iter().find(|one| one.is(given.id(), port));
+        found.map(describe).unwrap_or_else(|| {
+            let port = port.or_else(|| u16::try_from(group.spec.port()).ok()).unwrap_or(0);
+            let id = given.id().to_owned();
+            let absent = Known { id, port, zone: None, address: None, task: None, is_leaving: false };
+            description(&absent, group, Health::NOT_REGISTERED)
+        })
+    };
+    Ok(request.targets.iter().map(asked).collect())
+}
+
+/// How a target is. Source of the words: ELB API, `TargetHealth`, and its user guide.
+struct Health {
+    state: &'static str,
+    reason: Option<&'static str>,
+    description: String,
+}
+
+// === impl Health ===
+
+impl Health {
+    const HEALTHY: Self = Self { state: "healthy", reason: None, description: String::new() };
+    const UNUSED: Self =
+        Self { state: "unused", reason: Some("Target.NotInUse"), description: String::new() };
+    const NOT_REGISTERED: Self =
+        Self { state: "unused", reason: Some("Target.NotRegistered"), description: String::new() };
+
+    fn new(state: &'static str, reason: &'static str, description: &str) -> Self {
+        Self { state, reason: Some(reason), description: description.to_owned() }
+    }
+
+    fn initial() -> Self {
+        Self::new("initial", "Elb.InitialHealthChecking", "Initial health checks in progress")
+    }
+
+    fn unhealthy(detail: &str) -> Self {
+        let reason = match detail {
+            "Request timed out" => "Target.Timeout",
+            codes if codes.starts_with("Health checks failed with these codes") => {
+                "Target.ResponseCodeMismatch"
+            }
+            _ => "Target.FailedHealthChecks",
+        };
+        Self::new("unhealthy", reason, if detail.is_empty() { "Health checks failed" } else { detail })
+    }
+}
+
+/// Healthy is who is so for all proxies. Where none has said anything lately, what is known of a task counts.
+fn judge(one: &Known<'_>, seen: &[&wire::TargetReport]) -> Health {
+    if one.is_leaving {
+        let reason = "Target.DeregistrationInProgress";
+        return Health::new("draining", reason, "Target deregistration is in progress");
+    }
+    if let Some(ill) = seen.iter().find(|report| report.health() == Seen::Unhealthy) {
+        return Health::unhealthy(&ill.detail);
+    }
+    let standing = one.task.and_then(|task| task.standing);
+    match (seen, standing) {
+        ([], Some(Standing::Healthy)) => Health::HEALTHY,
+        ([], Some(Standing::Unhealthy)) => Health::unhealthy(""),
+        ([], _) => Health::initial(),
+        (all, _) if all.iter().all(|report| report.health() == Seen::Healthy) => Health::HEALTHY,
+        _ => Health::initial(),
+    }
+}
+
+fn description(one: &Known<'_>, group: &TargetGroup, health: Health) -> pb::TargetHealthDescription {
+    let port = group.spec.health_check_port();
+    pb::TargetHealthDescription {
+        target: Some(pb::TargetDescription {
+            id: Some(one.id.clone()),
+            port: Some(one.port.into()),
+            availability_zone: one.zone.clone(),
+        }),
+        health_check_port: Some(if port.parse::<u16>().is_ok() {
+            port.to_owned()
+        } else {
+            one.port.to_string()
+        }),
+        target_health: Some(pb::TargetHealth {
+            state: Some(health.state.to_owned()),
+            reason: health.reason.map(str::to_owned),
+            description: Some(health.description).filter(|text| !text.is_empty()),
+        }),
+    }
+}

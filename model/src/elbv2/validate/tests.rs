@@ -1,0 +1,305 @@
+//! Load balancers, and the services behind them.
+
+use std::sync::Arc;
+
+use berth_proto::elb::v2 as pb;
+use berth_proto::traffic::v1 as wire;
+use serde_json::{Value as Json, json};
+
+use crate::command::{Command, Envelope, Outcome};
+use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
+use crate::ecs::task::{DesiredStatus, Observed, StopCode, TaskStatus};
+use crate::ecs::validate::{service, task_set};
+use crate::elbv2::address::Pool;
+use crate::elbv2::plan::target_health::{Seen, plan};
+use crate::elbv2::view::table::table;
+use crate::elbv2::{self as balancers, Standing, StandingNote, validate};
+use crate::fixture;
+use crate::servicediscovery::view::dns::Names;
+use crate::state::State;
+use crate::validate::tests::json::message;
+use crate::validate::tests::world::{World, verdict, with};
+use crate::validate::{Admission, Decided};
+
+mod network;
+pub(crate) mod rules;
+
+/// A world with a target group `web` behind port 80. Gives the ARN of the group.
+pub(super) fn balanced(world: &mut World) -> String {
+    let group = pb::CreateTargetGroupRequest {
+        name: Some("web".into()),
+        protocol: Some("HTTP".into()),
+        port: Some(80),
+        target_type: Some("ip".into()),
+        ..Default::default()
+    };
+    let name = make(world, |state, admission| validate::target_group::create(&group, state, admission));
+    let arn =
+        world.state.elb().groups().find(|group| group.name == name).expect("made").arn(world.state.scope());
+    make(world, |state, admission| validate::create_balancer(&balancer("web"), state, admission));
+    let listener = listener(world, "web", &arn);
+    make(world, |state, admission| validate::listener::create(&listener, state, admission));
+    arn
+}
+
+fn balancer(name: &str) -> pb::CreateLoadBalancerRequest {
+    pb::CreateLoadBalancerRequest { name: Some(name.into()), ..Default::default() }
+}
+
+fn listener(world: &World, balancer: &str, group: &str) -> pb::CreateListenerRequest {
+    let found = world.state.elb().balancers().find(|known| known.name == balancer).expect("made");
+    pb::CreateListenerRequest {
+        load_balancer_arn: Some(found.arn(world.state.scope())),
+        protocol: Some("HTTP".into()),
+        port: Some(80),
+        default_actions: vec![pb::Action {
+            r#type: Some("forward".into()),
+            target_group_arn: Some(group.into()),
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+pub(crate) fn make<T>(world: &mut World, decide: impl FnOnce(&State, &mut Admission) -> Decided<T>) -> T {
+    let mut admission = world.admission();
+    let (subject, command) = decide(&world.state, &mut admission).expect("admitted");
+    assert_eq!(world.apply(command.expect("something is made")), Outcome::Applied);
+    subject
+}
+
+fn vpc(world: &mut World) -> crate::core::id::TaskDefinitionKey {
+    world.register(&json!({
+        "family": "web", "networkMode": "awsvpc",
+        "containerDefinitions": [
+            {"name": "web", "image": "nginx", "memory": 100, "portMappings": [{"containerPort": 8080}]},
+        ],
+    }))
+}
+
+fn create(
+    world: &mut World,
+    balancer: &Json,
+) -> Result<crate::core::id::ServiceKey, crate::core::error::ApiError> {
+    let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
+    let request = json!({
+        "serviceName": "web", "taskDefinition": "web", "desiredCount": 1,
+        "networkConfiguration": network, "loadBalancers": [balancer],
+    });
+    let mut admission = world.admission();
+    let (key, command) = service::create(&message(&request), &world.state, &mut admission)?;
+    assert_eq!(command.level(), 3);
+    world.apply(command);
+    Ok(key)
+}
+
+#[test]
+fn a_service_names_a_target_group_and_a_port_that_are_there() {
+    let mut world = World::new();
+    vpc(&mut world);
+    let group = balanced(&mut world);
+    let good = json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080});
+    let rows = [
+        (json!({"targetGroupArn": "arn:x"}), "InvalidParameterException: Target groups 'arn:x' not found"),
+        (
+            json!({"containerName": "log"}),
+            "InvalidParameterException: The container log does not exist in the task definition.",
+        ),
+        (
+            json!({"containerPort": 81}),
+            "InvalidParameterException: The container web did not have a container port 81 defined.",
+        ),
+        (
+            json!({"loadBalancerName": "old"}),
+            "UnsupportedFeatureException: A Classic Load Balancer is not supported yet.",
+        ),
+        (json!({}), "ok"),
+    ];
+    for (change, expected) in rows {
+        assert_eq!(verdict(create(&mut world, &with(&good, change))), expected);
+    }
+}
+
+#[test]
+fn what_is_made_twice_is_made_once_and_what_is_used_stays() {
+    let mut world = World::new();
+    let group = balanced(&mut world);
+    let mut admission = world.admission();
+    let again = validate::listener::create(&listener(&world, "web", &group), &world.state, &mut admission);
+    assert_eq!(again.expect("admitted").1, None);
+    let in_use = validate::target_group::delete(
+        &pb::DeleteTargetGroupRequest { target_group_arn: Some(group.clone()) },
+        &world.state,
+    );
+    assert!(verdict(in_use).contains("is currently in use by a listener or a rule"));
+    make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
+    let taken = validate::listener::create(&listener(&world, "other", &group), &world.state, &mut admission);
+    assert!(verdict(taken).contains("Port 80 is that of load balancer 'web'"));
+}
+
+#[test]
+fn a_task_counts_once_all_proxies_find_it_healthy_and_stops_once_none_sends_it_anything() {
+    let mut world = World::new();
+    let key = vpc(&mut world);
+    let group = balanced(&mut world);
+    create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
+        .expect("made");
+    let host = world.instance("default");
+    let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
+    let needed = definition.facts.required_attributes.iter().map(|name| (name.as_str(), None));
+    world.apply(Command::PutAttributes(vec![(host, needed.collect())]));
+    let service = Arc::clone(world.state.services().next().expect("made"));
+    let deployment = service.primary().expect("new").id;
+    let task = fixture::service_task(1, host.number(), &definition, &service, deployment);
+    let (id, by) = (task.id, Some((service.key.clone(), service.generation)));
+    world.apply(Command::StartTasks(StartTasks { service: by.clone(), tasks: vec![task] }));
+    let observed = fixture::seen(1, TaskStatus::Running, fixture::START);
+    let observed = Observed { address: Some([10, 0, 0, 7].into()), ..observed };
+    let reports = vec![TaskReport { task: id, observed }];
+    world.apply(Command::ReportTasks { instance: host, reports });
+    let seen = |health: wire::TargetHealth| {
+        let target = wire::TargetReport {
+            target_group: group.clone(),
+            address: "10.0.0.7:8080".into(),
+            health: health.into(),
+            detail: String::new(),
+        };
+        Seen::from(&wire::Report { targets: vec![target], ..wire::Report::default() })
+    };
+    let (well, ill, gone) =
+        (seen(wire::TargetHealth::Healthy), seen(wire::TargetHealth::Unhealthy), Seen::default());
+    let now = world.admission().now;
+    let noted = |state: &State, proxies: &[Seen]| match plan(state, proxies, now).commands.pop() {
+        Some(Command::NoteStandings(notes)) => notes.first().map(|note| note.standing),
+        _ => None,
+    };
+    assert_eq!(noted(&world.state, &[well.clone(), gone.clone()]), None, "one does not know it yet");
+    assert_eq!(noted(&world.state, &[ill.clone(), ill]), Some(Standing::Unhealthy));
+    assert_eq!(noted(&world.state, &[well.clone(), well.clone()]), Some(Standing::Healthy));
+    let (mut alone, command) = (world.state.clone(), balancers::Command::DeleteBalancer("web".into()));
+    let entry = Envelope { command: Command::Elb(command), issued_at: now, traceparent: None };
+    alone.apply(alone.revision() + 1, &entry).reply.expect("applied");
+    assert_eq!(
+        noted(&alone, std::slice::from_ref(&gone)),
+        Some(Standing::Healthy),
+        "nobody asks it, or ever will"
+    );
+    world.apply(Command::NoteStandings(vec![StandingNote { task: id, standing: Standing::Healthy }]));
+
+    let (code, reason) = (StopCode::ServiceSchedulerInitiated, String::new());
+    world.apply(Command::StopTasks(StopTasks { service: by, tasks: vec![id], code, reason }));
+    let told = |world: &World| world.state.task(id).expect("there").told();
+    assert_eq!(told(&world), DesiredStatus::Running, "it goes on with what it began");
+    assert_eq!(world.state.task(id).expect("there").shown_status(), TaskStatus::Deactivating);
+    assert!(table(&world.state).target_groups[0].targets.is_empty(), "and gets nothing new");
+    assert_eq!(noted(&world.state, &[gone.clone(), well]), None, "one has not let go of it");
+    assert_eq!(noted(&world.state, &[gone.clone(), gone]), Some(Standing::Released));
+    world.apply(Command::NoteStandings(vec![StandingNote { task: id, standing: Standing::Released }]));
+    assert_eq!(told(&world), DesiredStatus::Stopped);
+    let late = vec![StandingNote { task: id, standing: Standing::Healthy }];
+    assert_eq!(world.apply(Command::NoteStandings(late)), Outcome::Unchanged);
+    assert_eq!(told(&world), DesiredStatus::Stopped, "it is not held again by what comes late");
+}
+
+#[test]
+fn a_task_stays_behind_the_load_balancers_of_its_revision() {
+    let mut world = World::new();
+    let key = vpc(&mut world);
+    let group = balanced(&mut world);
+    create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
+        .expect("made");
+    let service = |world: &World| Arc::clone(world.state.services().next().expect("made"));
+    let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
+    let before = service(&world);
+    let task = fixture::service_task(1, 1, &definition, &before, before.primary().expect("new").id);
+    let request = message(&json!({"service": "web", "loadBalancers": []}));
+    let mut admission = world.admission();
+    let (_, command) = service::update(&request, &world.state, &mut admission).expect("admitted");
+    world.apply(command);
+    let after = service(&world);
+    assert_eq!(after.deployments.len(), 2, "the others come with a deployment");
+    assert_eq!((after.spec.load_balancers.len(), after.balancers_of(&task).count()), (0, 1));
+    assert!(after.is_balanced(), "as long as one of its tasks may be");
+}
+
+#[test]
+fn a_task_is_behind_the_load_balancers_of_its_task_set() {
+    let mut world = World::new();
+    let key = vpc(&mut world);
+    let group = balanced(&mut world);
+    let behind = json!([{"targetGroupArn": group, "containerName": "web", "containerPort": 8080}]);
+    let own = json!({"serviceName": "web", "desiredCount": 1, "deploymentController": {"type": "EXTERNAL"}});
+    let mut admission = world.admission();
+    let theirs = message(&with(&own, json!({"loadBalancers": behind})));
+    let refused = verdict(service::create(&theirs, &world.state, &mut admission));
+    assert!(refused.contains("belong to the task sets"), "{refused}");
+    let (_, command) = service::create(&message(&own), &world.state, &mut admission).expect("admitted");
+    world.apply(command);
+    let request = message(&json!({
+        "cluster": "default", "service": "web", "taskDefinition": "web", "loadBalancers": behind,
+        "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-1"]}},
+    }));
+    let (_, set) = make(&mut world, |state, admission| task_set::create(&request, state, admission));
+    let service = Arc::clone(world.state.services().next().expect("made"));
+    let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
+    let task = fixture::service_task(1, 1, &definition, &service, set);
+    assert!(service.is_balanced() && service.balancers_of(&task).count() == 1, "{service:?}");
+}
+
+#[test]
+fn a_port_that_is_taken_is_had_at_an_address_of_its_own() {
+    let mut world = World::new();
+    let group = balanced(&mut world);
+    world.pool = Pool::new(vec!["127.1.0.0/24".parse().expect("a block")]);
+    make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
+    let asked = listener(&world, "other", &group);
+    make(&mut world, |state, admission| validate::listener::create(&asked, state, admission));
+    let address = |world: &World, name: &str| {
+        let found = world.state.elb().balancers().find(|known| known.name == name).expect("made");
+        found.address.map(|address| address.to_string())
+    };
+    assert_eq!((address(&world, "web"), address(&world, "other")), (None, Some("127.1.0.1".to_owned())));
+    let told: Vec<String> = table(&world.state).listeners.into_iter().map(|one| one.address).collect();
+    assert_eq!(told, ["127.1.0.1", ""]);
+    world.pool = Pool::new(vec!["10.0.0.8/32".parse().expect("a block")]);
+    make(&mut world, |state, admission| validate::create_balancer(&balancer("third"), state, admission));
+    assert_eq!(address(&world, "third").as_deref(), Some("10.0.0.8"));
+    let names = Names::of(&world.state).with_balancers(&world.state, "example").whole().balancers;
+    let told = names.iter().map(|name| {
+        let own = name.instances.first().map_or("", |instance| instance.address.as_str());
+        (name.name.split('-').next().unwrap_or_default(), name.endpoint.as_str(), own)
+    });
+    assert_eq!(told.collect::<Vec<_>>(), [("third", "", "10.0.0.8"), ("web", "169.254.176.0", "")]);
+    let mut admission = world.admission();
+    let none = verdict(validate::create_balancer(&balancer("fourth"), &world.state, &mut admission));
+    assert!(none.contains("--traffic-addresses"), "{none}");
+}
+
+#[test]
+fn a_target_group_stays_with_its_load_balancer_as_long_as_one_port_forwards_there() {
+    let mut world = World::new();
+    let group = balanced(&mut world);
+    let second = pb::CreateListenerRequest { port: Some(81), ..listener(&world, "web", &group) };
+    make(&mut world, |state, admission| validate::listener::create(&second, state, admission));
+    let elsewhere = |world: &World, port: u16| {
+        let balancer = world.state.elb().balancers().next().expect("made");
+        let found = balancer.listeners.iter().find(|one| one.port == port).expect("made");
+        let fixed = pb::FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
+        pb::ModifyListenerRequest {
+            listener_arn: Some(balancer.listener_arn(found, world.state.scope())),
+            default_actions: vec![pb::Action {
+                r#type: Some("fixed-response".into()),
+                fixed_response_config: Some(fixed),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    };
+    let users = |world: &World| world.state.elb().users(&group).count();
+    for (port, left) in [(80, 1), (81, 0)] {
+        let (_, command) =
+            validate::listener::modify(&elsewhere(&world, port), &world.state).expect("admitted");
+        world.apply(command);
+        assert_eq!(users(&world), left, "after port {port}");
+    }
+}

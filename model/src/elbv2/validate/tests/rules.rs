@@ -1,0 +1,289 @@
+//! Rules of listeners, attributes, tags, and targets that were registered by hand.
+
+use berth_proto::elb::v2 as pb;
+use berth_proto::traffic::v1 as wire;
+
+use super::{balanced, make};
+use crate::command::{Command, Outcome};
+use crate::core::error::ApiError;
+use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::elbv2::compatibility::understood;
+use crate::elbv2::validate::{self, listener, rule, tag, target, target_group};
+use crate::elbv2::view::table::table;
+use crate::state::State;
+use crate::validate::tests::world::{World, verdict};
+use crate::validate::{Accepted, Admission};
+
+fn listener_arn(world: &World) -> String {
+    let balancer = world.state.elb().balancers().next().expect("made");
+    balancer.listener_arn(&balancer.listeners[0], world.state.scope())
+}
+
+fn change<T>(
+    world: &mut World,
+    decide: impl FnOnce(&State, &mut Admission) -> Accepted<T>,
+) -> Result<T, ApiError> {
+    let mut admission = world.admission();
+    let (subject, command) = decide(&world.state, &mut admission)?;
+    assert_eq!(world.apply(command), Outcome::Applied);
+    Ok(subject)
+}
+
+/// A condition as clients wrote it before there were members for each field.
+fn condition(field: &str, values: &[&str]) -> pb::RuleCondition {
+    let values = values.iter().map(|value| (*value).to_owned()).collect();
+    pb::RuleCondition { field: Some(field.into()), values, ..Default::default() }
+}
+
+fn fixed(status: &str) -> Vec<pb::Action> {
+    let config = pb::FixedResponseConfig { status_code: Some(status.into()), ..Default::default() };
+    vec![pb::Action {
+        r#type: Some("fixed-response".into()),
+        fixed_response_config: Some(config),
+        ..Default::default()
+    }]
+}
+
+fn create(world: &mut World, priority: i32, conditions: Vec<pb::RuleCondition>) -> Result<String, ApiError> {
+    let request = pb::CreateRuleRequest {
+        listener_arn: Some(listener_arn(world)),
+        priority: Some(priority),
+        conditions,
+        actions: fixed("404"),
+        ..Default::default()
+    };
+    change(world, |view, admission| rule::create(&request, view, admission))
+}
+
+#[test]
+fn a_condition_comes_back_in_the_member_of_its_field() {
+    let mut world = World::new();
+    balanced(&mut world);
+    let arn = create(&mut world, 10, vec![condition("path-pattern", &["/a/*"])]).expect("admitted");
+    let shown = rule::shown_by_arn(std::slice::from_ref(&arn), &world.state).expect("there");
+    assert_eq!(shown[0].priority(), "10");
+    let config = shown[0].conditions[0].path_pattern_config.as_ref().expect("clients look into it");
+    assert_eq!((&config.values, &shown[0].conditions[0].values), (&vec!["/a/*".to_owned()], &config.values));
+    let all = rule::describe(
+        &pb::DescribeRulesRequest { listener_arn: Some(listener_arn(&world)), ..Default::default() },
+        &world.state,
+    );
+    let priorities: Vec<_> =
+        all.expect("there").items.iter().map(|rule| rule.priority().to_owned()).collect();
+    assert_eq!(priorities, ["10", "default"]);
+}
+
+#[test]
+fn what_makes_no_rule_is_refused_and_the_default_stays() {
+    let mut world = World::new();
+    balanced(&mut world);
+    create(&mut world, 10, vec![condition("path-pattern", &["/a"])]).expect("admitted");
+    let path = || vec![condition("path-pattern", &["/b"])];
+    let rows = [
+        (create(&mut world, 10, path()), "PriorityInUse: Priority '10' is currently in use"),
+        (create(&mut world, 0, path()), "InvalidParameterException: A priority from 1 to 50000"),
+        (create(&mut world, 11, Vec::new()), "InvalidParameterException: A condition must be specified"),
+        (create(&mut world, 11, [path(), path()].concat()), "can only have one 'path-pattern'"),
+        (create(&mut world, 11, vec![condition("path-pattern", &["/"; 6])]), "at most 5 condition values"),
+        (create(&mut world, 11, vec![condition("path-pattern", &["*******"])]), "6 wildcards"),
+        (create(&mut world, 11, vec![condition("colour", &["red"])]), "Condition field 'colour'"),
+    ];
+    for (result, expected) in rows {
+        let verdict = verdict(result);
+        assert!(verdict.contains(expected), "{verdict}");
+    }
+    let default = rule::describe(
+        &pb::DescribeRulesRequest { listener_arn: Some(listener_arn(&world)), ..Default::default() },
+        &world.state,
+    );
+    let default = default.expect("there").items.pop().expect("the default").rule_arn;
+    let deleted = rule::delete(&pb::DeleteRuleRequest { rule_arn: default }, &world.state);
+    assert!(verdict(deleted).starts_with("OperationNotPermitted: Default rule"));
+}
+
+#[test]
+fn rules_change_places_in_one_call() {
+    let mut world = World::new();
+    balanced(&mut world);
+    let one = create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("admitted");
+    let two = create(&mut world, 2, vec![condition("path-pattern", &["/2"])]).expect("admitted");
+    let pair =
+        |arn: &str, priority| pb::RulePriorityPair { rule_arn: Some(arn.into()), priority: Some(priority) };
+    let swap = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 2), pair(&two, 1)] };
+    change(&mut world, |view, _| rule::set_priorities(&swap, view)).expect("admitted");
+    let first = &table(&world.state).listeners[0].rules[0];
+    assert_eq!(first.conditions[0].patterns, ["/2"]);
+    let onto = pb::SetRulePrioritiesRequest { rule_priorities: vec![pair(&one, 1)] };
+    assert!(verdict(rule::set_priorities(&onto, &world.state)).starts_with("PriorityInUse"));
+}
+
+#[test]
+fn a_proxy_gets_no_listener_that_it_would_serve_otherwise() {
+    let mut world = World::new();
+    balanced(&mut world);
+    assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 1);
+    create(&mut world, 1, vec![condition("path-pattern", &["/1"])]).expect("admitted");
+    assert_eq!(understood(table(&world.state), 0, true).listeners.len(), 0);
+    assert_eq!(understood(table(&world.state), 1, true).listeners[0].rules.len(), 2);
+}
+
+#[test]
+fn what_controllers_of_before_do_not_know_waits_for_them() {
+    let mut world = World::new();
+    let group = balanced(&mut world);
+    let level = |command: Command| command.level();
+    let request = pb::CreateRuleRequest {
+        listener_arn: Some(listener_arn(&world)),
+        priority: Some(1),
+        conditions: vec![condition("host-header", &["a.b"])],
+        actions: fixed("404"),
+        ..Default::default()
+    };
+    let mut admission = world.admission();
+    assert_eq!(rule::create(&request, &world.state, &mut admission).map(|it| level(it.1)), Ok(4));
+    let modified = pb::ModifyListenerRequest {
+        listener_arn: Some(listener_arn(&world)),
+        port: Some(81),
+        ..Default::default()
+    };
+    assert_eq!(listener::modify(&modified, &world.state).map(|it| level(it.1)), Ok(3));
+    let tagged = tag::change(&group, &[], &[], &world.state).map(|it| level(it.1));
+    assert_eq!(tagged, Ok(4));
+}
+
+/// The group `front`, which lets some in to a port.
+pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
+    let peer = Peer::Addresses(from.parse().expect("addresses"));
+    let (protocol, ports, description) = (Protocol::Tcp, Some((port, port)), String::new());
+    SecurityGroup {
+        id: "sg-1".into(),
+        name: "front".into(),
+        description: String::new(),
+        ingress: vec![Rule { protocol, ports, peer, description }],
+        egress: Vec::new(),
+        generation: 1,
+        tags: std::collections::BTreeMap::new(),
+    }
+}
+
+#[test]
+fn what_a_security_group_lets_in_may_connect() {
+    let mut world = World::new();
+    balanced(&mut world);
+    let arn = world.state.elb().balancers().next().expect("made").arn(world.state.scope());
+    world.apply(Command::PutSecurityGroup(Box::new(lets_in(80, "10.0.0.0/8"))));
+    let set =
+        pb::SetSecurityGroupsRequest { load_balancer_arn: Some(arn), security_groups: vec!["front".into()] };
+    change(&mut world, |view, _| validate::set_security_groups(&set, view)).expect("admitted");
+    let listener = &table(&world.state).listeners[0];
+    assert!(listener.is_restricted);
+    assert_eq!(listener.sources, ["10.0.0.0/8"]);
+    let unknown = pb::SetSecurityGroupsRequest { security_groups: vec!["sg-other".into()], ..set };
+    let refused = verdict(validate::set_security_groups(&unknown, &world.state));
+    assert_eq!(refused, "InvalidSecurityGroup: The security group 'sg-other' does not exist");
+}
+
+#[test]
+fn a_target_that_was_registered_by_hand_is_served_and_told_of() {
+    let mut world = World::new();
+    let group = balanced(&mut world);
+    let named = |id: &str, port| pb::TargetDescription { id: Some(id.into()), port, ..Default::default() };
+    let request = |targets| pb::RegisterTargetsRequest { target_group_arn: Some(group.clone()), targets };
+    let register = request(vec![named("10.0.0.1", None), named("10.0.0.2", Some(81))]);
+    change(&mut world, |view, _| target::register(&register, view)).expect("admitted");
+    assert_eq!(table(&world.state).target_groups[0].targets, ["10.0.0.1:80", "10.0.0.2:81"]);
+    let wrong = target::register(&request(vec![named("i-1", None)]), &world.state);
+    assert!(verdict(wrong).starts_with("InvalidTarget: The IP address 'i-1'"));
+    let said = |address: &str, health: wire::TargetHealth, detail: &str| wire::TargetReport {
+        target_group: group.clone(),
+        address: address.into(),
+        health: health.into(),
+        detail: detail.into(),
+    };
+    let codes = "Health checks failed with these codes: [503]";
+    let targets = vec![
+        said("10.0.0.1:80", wire::TargetHealth::Healthy, ""),
+        said("10.0.0.2:81", wire::TargetHealth::Unhealthy, codes),
+        said("10.0.0.9:80", wire::TargetHealth::Draining, ""),
+    ];
+    let reports = [wire::Report { targets, ..Default::default() }];
+    let told = |targets: Vec<pb::TargetDescription>| {
+        let request = pb::DescribeTargetHealthRequest { target_group_arn: Some(group.clone()), targets };
+        let all = target::health(&request, &world.state, &reports).expect("there");
+        let one = |one: pb::TargetHealthDescription| {
+            let (target, health) = (one.target.expect("named"), one.target_health.expect("told"));
+            (target.id().to_owned(), health.state().to_owned(), health.reason().to_owned())
+        };
+        all.into_iter().map(one).collect::<Vec<_>>()
+    };
+    let row = |id: &str, state: &str, reason: &str| (id.to_owned(), state.to_owned(), reason.to_owned());
+    let expected = [
+        row("10.0.0.1", "healthy", ""),
+        row("10.0.0.2", "unhealthy", "Target.ResponseCodeMismatch"),
+        row("10.0.0.9", "draining", "Target.DeregistrationInProgress"),
+    ];
+    assert_eq!(told(Vec::new()), expected);
+    assert_eq!(told(vec![named("10.0.0.7", None)]), [row("10.0.0.7", "unused", "Target.NotRegistered")]);
+    let deregister = pb::DeregisterTargetsRequest {
+        target_group_arn: Some(group.clone()),
+        targets: vec![named("10.0.0.1", None)],
+    };
+    change(&mut world, |view, _| target::deregister(&deregister, view)).expect("admitted");
+    assert_eq!(table(&world.state).target_groups[0].targets, ["10.0.0.2:81"]);
+}
+
+#[test]
+fn a_protected_load_balancer_stays() {
+    let mut world = World::new();
+    balanced(&mut world);
+    let arn = Some(world.state.elb().balancers().next().expect("made").arn(world.state.scope()));
+    let attribute =
+        pb::Attribute { key: Some("deletion_protection.enabled".into()), value: Some("true".into()) };
+    let request = pb::ModifyLoadBalancerAttributesRequest {
+        load_balancer_arn: arn.clone(),
+        attributes: vec![attribute],
+    };
+    change(&mut world, |view, _| validate::modify_balancer_attributes(&request, view)).expect("admitted");
+    let deleted =
+        validate::delete_balancer(&pb::DeleteLoadBalancerRequest { load_balancer_arn: arn }, &world.state);
+    assert!(verdict(deleted).contains("cannot be deleted because deletion protection is enabled"));
+}
+
+#[test]
+fn groups_that_keep_their_clients_need_a_rule_that_does() {
+    let mut world = World::new();
+    let one = balanced(&mut world);
+    let request = pb::CreateTargetGroupRequest {
+        name: Some("other".into()),
+        protocol: Some("HTTP".into()),
+        port: Some(80),
+        ..Default::default()
+    };
+    make(&mut world, |view, admission| target_group::create(&request, view, admission));
+    let other = world.state.elb().groups().find(|group| group.name == "other").expect("made");
+    let other = other.arn(world.state.scope());
+    let sticky = pb::Attribute { key: Some("stickiness.enabled".into()), value: Some("true".into()) };
+    let request = pb::ModifyTargetGroupAttributesRequest {
+        target_group_arn: Some(one.clone()),
+        attributes: vec![sticky],
+    };
+    change(&mut world, |view, _| target_group::modify_attributes(&request, view)).expect("admitted");
+    let tuple = |arn: &str| pb::TargetGroupTuple { target_group_arn: Some(arn.into()), weight: Some(1) };
+    let modify = |stickiness| {
+        let config = pb::ForwardConfig {
+            target_groups: vec![tuple(&one), tuple(&other)],
+            target_group_stickiness_config: stickiness,
+        };
+        let action =
+            pb::Action { r#type: Some("forward".into()), forward_config: Some(config), ..Default::default() };
+        let request = pb::ModifyListenerRequest {
+            listener_arn: Some(listener_arn(&world)),
+            default_actions: vec![action],
+            ..Default::default()
+        };
+        verdict(listener::modify(&request, &world.state))
+    };
+    assert!(modify(None).starts_with("InvalidLoadBalancerAction"));
+    let on = pb::TargetGroupStickinessConfig { enabled: Some(true), duration_seconds: Some(60) };
+    assert_eq!(modify(Some(on)), "ok");
+}

@@ -1,0 +1,18 @@
+//! Read-only queries on the state of Elastic Load Balancing.
+
+use crate::elbv2::Tables;
+use crate::state::State;
+
+pub mod handover;
+pub mod table;
+pub mod target;
+pub mod weight;
+
+// === impl State ===
+
+impl State {
+    /// Load balancers and their target groups.
+    pub fn elb(&self) -> &Tables {
+        &self.elb
+    }
+}

@@ -1,0 +1,76 @@
+//! Keeps traffic flowing after the restore of an older backup.
+//!
+//! The backup lists tasks that have stopped since, and does not know the tasks that serve now. Until a service has its
+//! healthy tasks again, proxies keep their targets and the unknown tasks keep running. This applies only to services that
+//! may run two versions at the same time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_proto::traffic::v1 as wire;
+
+use crate::core::time::Timestamp;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::elbv2::Standing;
+use crate::elbv2::view::target::places;
+use crate::state::State;
+
+/// Until then the tasks of the backup prove nothing. Agents reconnect within 5 s or are declared lost after 10 s.
+const SHORTEST: Duration = Duration::from_secs(15);
+/// After this time the unknown tasks are stopped even if their replacements are not healthy.
+const LONGEST: Duration = Duration::from_secs(120);
+
+/// Whether the restore is so recent that a handover is possible.
+pub fn is_possible(view: &State, now: Timestamp) -> bool {
+    view.restored_at.is_some_and(|at| now.since(at) < LONGEST)
+}
+
+/// Whether tasks of this service that the state does not know should keep serving.
+pub fn is_in_progress(view: &State, service: &Service, now: Timestamp) -> bool {
+    if !is_possible(view, now) || !may_overlap(view, service) {
+        return false;
+    }
+    let healthy = view.tasks_of(&service.key).filter(|task| {
+        task.is_running() && view.is_reachable(task) && task.standing == Some(Standing::Healthy)
+    });
+    view.restored_at.is_some_and(|at| now.since(at) < SHORTEST)
+        || u32::try_from(healthy.count()).is_ok_and(|healthy| healthy < service.desired_count)
+}
+
+/// The target groups in which proxies keep their targets, by ARN.
+pub fn target_groups(view: &State, now: Timestamp) -> BTreeMap<String, wire::Handover> {
+    let mut groups: BTreeMap<String, wire::Handover> = BTreeMap::new();
+    for service in view.services().filter(|service| is_in_progress(view, service, now)) {
+        // A stopped task has no ports, so the groups are taken from the service.
+        let connected = crate::servicediscovery::view::connect::endpoints(view)
+            .filter(|one| one.service.key == service.key);
+        for endpoint in connected {
+            groups.entry(endpoint.group()).or_default();
+        }
+        for task in view.tasks_of(&service.key) {
+            for (_, arn) in service.balancers_of(task) {
+                groups.entry(arn.to_owned()).or_default();
+            }
+            for (arn, address) in places(view, service, task).into_iter().filter(|_| !task.is_stopped()) {
+                let group = groups.entry(arn).or_default();
+                if task.stop.is_some() {
+                    group.stopping.push(address.to_string());
+                } else if Some(task.created_at) < view.restored_at {
+                    group.restored.push(address.to_string());
+                }
+            }
+        }
+    }
+    groups
+}
+
+fn may_overlap(view: &State, service: &Service) -> bool {
+    let is_stateless =
+        view.task_definition(&service.task_definition).is_some_and(|it| it.definition.volumes.is_empty());
+    service.status == ServiceStatus::Active
+        && (service.is_balanced() || service.is_connected())
+        && service.bounds.ceiling(service.desired_count) > service.desired_count
+        && !service.is_daemon()
+        && !service.settings.at_most_one
+        && is_stateless
+}

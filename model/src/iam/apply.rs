@@ -1,0 +1,35 @@
+//! Roles and identity providers.
+
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, gone};
+use crate::command::{Rejection, Reply};
+use crate::iam::{IdentityProvider, Role};
+
+pub(crate) mod access_key;
+
+/// Void unless its generation is the next.
+pub(crate) fn put_role(context: &mut Context<'_>, role: &Role) -> Reply {
+    let current = context.state.roles.get(&role.name).map_or(0, |known| known.generation);
+    if role.generation != current + 1 {
+        return Err(Rejection::Stale { seen: role.generation.saturating_sub(1), current });
+    }
+    context.state.roles.insert(role.name.clone(), Arc::new(role.clone()));
+    APPLIED
+}
+
+pub(crate) fn delete_role(context: &mut Context<'_>, name: &str) -> Reply {
+    context.state.roles.remove(name).map(|_| ()).ok_or_else(|| gone("role", name))?;
+    APPLIED
+}
+
+pub(crate) fn put_provider(context: &mut Context<'_>, provider: &IdentityProvider) -> Reply {
+    context.state.identity_providers.insert(provider.place.clone(), Arc::new(provider.clone()));
+    APPLIED
+}
+
+pub(crate) fn delete_provider(context: &mut Context<'_>, place: &str) -> Reply {
+    let removed = context.state.identity_providers.remove(place);
+    removed.map(|_| ()).ok_or_else(|| gone("identity provider", place))?;
+    APPLIED
+}

@@ -1,0 +1,20 @@
+//! Read-only queries on the state of CloudWatch Logs.
+
+use std::sync::Arc;
+
+use crate::logs::LogGroup;
+use crate::state::State;
+
+// === impl State ===
+
+impl State {
+    /// A log group by its name.
+    pub fn log_group(&self, name: &str) -> Option<&Arc<LogGroup>> {
+        self.log_groups.get(name)
+    }
+
+    /// Every log group, by name.
+    pub fn log_groups(&self) -> impl Iterator<Item = &Arc<LogGroup>> {
+        self.log_groups.values()
+    }
+}

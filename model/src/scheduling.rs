@@ -1,0 +1,3 @@
+//! Berth's scheduling API: placement explanations, drains and rebalancing. It works on the tables of ECS.
+
+pub mod validate;

@@ -1,0 +1,55 @@
+//! Which secrets a list is to have.
+
+use berth_proto::secretsmanager::v1 as pb;
+
+use crate::core::error::ApiError;
+use crate::secretsmanager::Secret;
+
+/// Source: Secrets Manager API, `Filter.Key`.
+const KEYS: [&str; 7] =
+    ["description", "name", "tag-key", "tag-value", "primary-region", "owning-service", "all"];
+
+/// Refuses filters that ListSecrets does not have.
+pub(super) fn check(filters: &[pb::Filter]) -> Result<(), ApiError> {
+    match filters.iter().find(|filter| !KEYS.contains(&filter.key())) {
+        None => Ok(()),
+        Some(other) => {
+            let text = format!("The filter key {} is not valid: {} are.", other.key(), KEYS.join(", "));
+            Err(ApiError::invalid(text))
+        }
+    }
+}
+
+/// Whether a secret passes all of them.
+pub(super) fn pass(filters: &[pb::Filter], secret: &Secret) -> bool {
+    filters.iter().all(|filter| filter.values.iter().any(|value| passes(filter.key(), value, secret)))
+}
+
+/// A value with `!` before it is one that is not wanted.
+fn passes(key: &str, value: &str, secret: &Secret) -> bool {
+    match value.strip_prefix('!') {
+        Some(unwanted) => !begins(key, unwanted, secret),
+        None => begins(key, value, secret),
+    }
+}
+
+fn begins(key: &str, value: &str, secret: &Secret) -> bool {
+    let is_described = |word: &str| secret.description.to_lowercase().starts_with(&word.to_lowercase());
+    match key {
+        "description" => is_described(value),
+        "name" => secret.name.starts_with(value),
+        "tag-key" => secret.tags.keys().any(|key| key.starts_with(value)),
+        "tag-value" => secret.tags.values().any(|tag| tag.starts_with(value)),
+        "all" => {
+            let tags = secret.tags.iter().flat_map(|(key, value)| [key, value]);
+            let texts: Vec<String> = [&secret.name, &secret.description]
+                .into_iter()
+                .chain(tags)
+                .map(|it| it.to_lowercase())
+                .collect();
+            value.to_lowercase().split_whitespace().any(|word| texts.iter().any(|text| text.contains(word)))
+        }
+        // No secret here is of another region or of another service.
+        _ => false,
+    }
+}

@@ -1,0 +1,159 @@
+//! GetRandomPassword: which characters a password is made of. Who draws them is for the caller to say.
+
+use berth_proto::secretsmanager::v1 as pb;
+
+use crate::core::error::{ApiError, Exception};
+
+/// Source: Secrets Manager API, `PasswordLength`.
+const DEFAULT_LENGTH: i64 = 32;
+const LONGEST: i64 = 4_096;
+
+const UPPERCASE: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+const LOWERCASE: &str = "abcdefghijklmnopqrstuvwxyz";
+const NUMBERS: &str = "0123456789";
+const PUNCTUATION: &str = "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~";
+
+/// How a password is made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recipe {
+    length: usize,
+    /// Kinds of characters of which one has to be in it.
+    required: Vec<Vec<char>>,
+    /// Everything that may be in it.
+    all: Vec<char>,
+}
+
+/// What a request asks for.
+pub fn recipe(request: &pb::GetRandomPasswordRequest) -> Result<Recipe, ApiError> {
+    let length = request.password_length.unwrap_or(DEFAULT_LENGTH);
+    let length = usize::try_from(length).ok().filter(|_| (1..=LONGEST).contains(&length)).ok_or_else(|| {
+        let bound = if length < 1 { "greater than or equal to 1" } else { "less than or equal to 4096" };
+        let text = format!(
+            "1 validation error detected: Value '{length}' at 'passwordLength' failed to satisfy constraint: Member must \
+             have value {bound}"
+        );
+        ApiError::new(Exception::Validation, text)
+    })?;
+    let kinds = [
+        (UPPERCASE, request.exclude_uppercase()),
+        (LOWERCASE, request.exclude_lowercase()),
+        (NUMBERS, request.exclude_numbers()),
+        (PUNCTUATION, request.exclude_punctuation()),
+    ];
+    let allowed = |kind: &str| -> Vec<char> {
+        kind.chars().filter(|letter| !request.exclude_characters().contains(*letter)).collect()
+    };
+    let kinds = kinds.into_iter().filter(|(_, is_excluded)| !is_excluded).map(|(kind, _)| allowed(kind));
+    let kinds: Vec<Vec<char>> = kinds.collect();
+    let space = if request.include_space() { allowed(" ") } else { Vec::new() };
+    let all: Vec<char> = kinds.iter().flatten().copied().chain(space).collect();
+    let refusal = |text| Err(ApiError::new(Exception::InvalidRequest, text));
+    if all.is_empty() {
+        return refusal("All characters have been excluded from selection.");
+    }
+    if !request.require_each_included_type.unwrap_or(true) {
+        return Ok(Recipe { length, required: Vec::new(), all });
+    }
+    if kinds.iter().any(Vec::is_empty) {
+        return refusal("All characters of the desired type have been excluded.");
+    }
+    if kinds.len() > length {
+        return Err(ApiError::invalid("Password length is too short based on the required types."));
+    }
+    Ok(Recipe { length, required: kinds, all })
+}
+
+// === impl Recipe ===
+
+impl Recipe {
+    /// A password. `below` draws a number below another one, each as likely as the next.
+    pub fn draw(&self, below: impl Fn(usize) -> usize) -> String {
+        let one_of = |letters: &Vec<char>| letters[below(letters.len())];
+        let mut password: Vec<char> = self.required.iter().map(one_of).collect();
+        while password.len() < self.length {
+            password.push(one_of(&self.all));
+        }
+        // Nobody is to know where the required ones are.
+        for end in (1..password.len()).rev() {
+            password.swap(end, below(end + 1));
+        }
+        password.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Draws that are different each time, and the same in each run.
+    fn draw(recipe: &Recipe) -> String {
+        let state = Cell::new(7_usize);
+        recipe.draw(|bound| {
+            state.set(
+                state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407),
+            );
+            (state.get() >> 33) % bound
+        })
+    }
+
+    #[test]
+    fn every_kind_that_is_not_excluded_is_in_it() {
+        for length in [4, 32, LONGEST] {
+            let request =
+                pb::GetRandomPasswordRequest { password_length: Some(length), ..Default::default() };
+            let password = draw(&recipe(&request).unwrap());
+            assert_eq!(password.len(), usize::try_from(length).unwrap());
+            for kind in [UPPERCASE, LOWERCASE, NUMBERS, PUNCTUATION] {
+                assert!(password.contains(|letter| kind.contains(letter)), "{kind} in {password}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_excluded_is_not_in_it() {
+        let request = pb::GetRandomPasswordRequest {
+            password_length: Some(500),
+            exclude_characters: Some("abc123".to_owned()),
+            exclude_punctuation: Some(true),
+            exclude_uppercase: Some(true),
+            include_space: Some(true),
+            ..Default::default()
+        };
+        let password = draw(&recipe(&request).unwrap());
+        let allowed = "defghijklmnopqrstuvwxyz0456789 ";
+        assert!(password.chars().all(|letter| allowed.contains(letter)), "{password}");
+        assert!(password.contains(' '));
+    }
+
+    #[test]
+    fn what_cannot_be_made_is_refused() {
+        let none = pb::GetRandomPasswordRequest {
+            exclude_lowercase: Some(true),
+            exclude_uppercase: Some(true),
+            exclude_numbers: Some(true),
+            exclude_punctuation: Some(true),
+            ..Default::default()
+        };
+        let short = pb::GetRandomPasswordRequest { password_length: Some(3), ..Default::default() };
+        let long = pb::GetRandomPasswordRequest { password_length: Some(4_097), ..Default::default() };
+        let emptied = pb::GetRandomPasswordRequest {
+            exclude_characters: Some(NUMBERS.to_owned()),
+            ..Default::default()
+        };
+        let rows = [
+            (&none, Exception::InvalidRequest),
+            (&emptied, Exception::InvalidRequest),
+            (&short, Exception::InvalidParameter),
+            (&long, Exception::Validation),
+        ];
+        for (request, exception) in rows {
+            assert_eq!(recipe(request).unwrap_err().exception, exception, "{request:?}");
+        }
+        for request in [short, emptied] {
+            let any = pb::GetRandomPasswordRequest { require_each_included_type: Some(false), ..request };
+            assert!(recipe(&any).is_ok(), "{any:?}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! UpdateSecretVersionStage: which version is at a stage. Rotation ends with it, and so does going back.
+
+use berth_proto::secretsmanager::v1 as pb;
+
+use super::{STAGES, usable};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::secretsmanager::CURRENT;
+use crate::secretsmanager::command::MoveSecretStage;
+use crate::state::State;
+use crate::validate::Decided;
+
+/// Source: Secrets Manager API, `SecretVersionStageType`.
+const LENGTH: usize = 256;
+
+/// UpdateSecretVersionStage: the name of the secret.
+pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> Decided<String> {
+    let secret = usable(request.secret_id(), view)?;
+    let stage = request.version_stage();
+    if !(1..=LENGTH).contains(&stage.len()) {
+        return Err(ApiError::invalid(format!("A VersionStage has between 1 and {LENGTH} characters.")));
+    }
+    let given = |id: &'_ Option<String>| id.clone().filter(|id| !id.is_empty());
+    let (from, to) = (given(&request.remove_from_version_id), given(&request.move_to_version_id));
+    if from.is_none() && to.is_none() {
+        return Err(ApiError::invalid("You must provide MoveToVersionId, RemoveFromVersionId or both."));
+    }
+    let holder = secret.version(None, Some(stage)).map(|version| version.id.clone());
+    if to.is_some() && to == holder {
+        return Ok((secret.name.clone(), None));
+    }
+    check_holder(stage, holder.as_deref(), from.as_deref())?;
+    match &to {
+        None if stage == CURRENT => {
+            let text = "You can only move staging label AWSCURRENT to a different secret version. It can't be completely \
+                        removed.";
+            return Err(ApiError::invalid(text));
+        }
+        None => {}
+        Some(id) => {
+            let found = secret.version(Some(id), None).ok_or_else(|| {
+                let text =
+                    format!("Secrets Manager can't find the specified secret value for VersionId: {id}");
+                ApiError::new(Exception::ResourceNotFound, text)
+            })?;
+            if found.stages.len() >= STAGES {
+                let text = format!("Version {id} is at {STAGES} stages, which is the most.");
+                return Err(ApiError::new(Exception::LimitExceeded, text));
+            }
+        }
+    }
+    let (name, seen) = (secret.name.clone(), secret.generation);
+    let change = MoveSecretStage { name: name.clone(), seen, stage: stage.to_owned(), to };
+    Ok((name, Some(Command::MoveSecretStage(Box::new(change)))))
+}
+
+/// Who moves a stage has to know where it is: of two who rotate at once, one is told.
+fn check_holder(stage: &str, holder: Option<&str>, from: Option<&str>) -> Result<(), ApiError> {
+    let text = match (holder, from) {
+        (holder, from) if holder == from => return Ok(()),
+        (Some(holder), None) => format!(
+            "The parameter RemoveFromVersionId can't be empty. Staging label {stage} is currently attached to version \
+             {holder}, so you must explicitly reference that version in RemoveFromVersionId."
+        ),
+        _ => format!(
+            "When you move staging label {stage}, if you specify RemoveFromVersionId, it must be set to the version that \
+             currently has the staging label {stage}."
+        ),
+    };
+    Err(ApiError::invalid(text))
+}

@@ -1,0 +1,45 @@
+//! Tags of secrets.
+
+use std::collections::BTreeMap;
+
+use berth_proto::secretsmanager::v1 as pb;
+
+use super::{unchanged, usable};
+use crate::command::Command;
+use crate::core::error::ApiError;
+use crate::core::tag::{self, TAGS_PER_RESOURCE};
+use crate::secretsmanager::command::ChangeSecret;
+use crate::state::State;
+use crate::validate::Accepted;
+
+/// TagResource.
+pub fn add(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
+    let secret = usable(request.secret_id(), view)?;
+    let mut tags = secret.tags.clone();
+    tags.extend(parse(&request.tags)?);
+    if tags.len() > TAGS_PER_RESOURCE {
+        let text = format!("A secret can have at most {TAGS_PER_RESOURCE} tags, not {}.", tags.len());
+        return Err(ApiError::invalid(text));
+    }
+    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
+}
+
+/// UntagResource.
+pub fn remove(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
+    let secret = usable(request.secret_id(), view)?;
+    let mut tags = secret.tags.clone();
+    tags.retain(|key, _| !request.tag_keys.contains(key));
+    Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
+}
+
+/// Tags of a request, by their keys.
+pub(super) fn parse(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
+}
+
+/// Tags as messages.
+pub fn render(tags: &BTreeMap<String, String>) -> Vec<pb::Tag> {
+    let tag =
+        |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+    tags.iter().map(tag).collect()
+}

@@ -1,0 +1,65 @@
+//! Secrets, rule by rule.
+
+use berth_proto::secretsmanager::v1 as pb;
+
+use crate::secretsmanager::CURRENT;
+use crate::secretsmanager::limits::SECRET_BYTES;
+use crate::secretsmanager::validate::{self, Sealed};
+use crate::validate::tests::world::World;
+
+const SEALED: Sealed<'_> = Sealed { value: Some(b"sealed"), is_binary: false, is_in: &|_| false };
+const NOTHING: Sealed<'_> = Sealed { value: None, is_binary: false, is_in: &|_| false };
+
+fn create(name: &str) -> pb::CreateSecretRequest {
+    pb::CreateSecretRequest { name: Some(name.to_owned()), ..Default::default() }
+}
+
+#[test]
+fn the_first_version_is_the_current_one_whatever_else_it_is() {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission).expect("made");
+    world.apply(command.expect("it is new"));
+    let request = pb::PutSecretValueRequest {
+        secret_id: Some("s".to_owned()),
+        secret_string: Some("value".to_owned()),
+        version_stages: vec!["BLUE".to_owned()],
+        ..Default::default()
+    };
+    let (_, command) = validate::put(&request, &SEALED, &world.state, &mut admission).expect("put");
+    world.apply(command.expect("it is new"));
+    let known = world.state.secret("s").expect("there");
+    assert!(known.version(None, Some(CURRENT)).is_some() && known.version(None, Some("BLUE")).is_some());
+}
+
+#[test]
+fn the_limit_is_on_the_value_and_not_on_its_base_64() {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let mut taken = |bytes: usize| {
+        let secret_binary = Some("A".repeat(bytes.div_ceil(3) * 4));
+        let request = pb::CreateSecretRequest { secret_binary, ..create("b") };
+        validate::create(&request, &SEALED, &world.state, &mut admission).is_ok()
+    };
+    assert!(taken(SECRET_BYTES - 3) && !taken(SECRET_BYTES + 3));
+}
+
+#[test]
+fn what_is_taken_is_kept_or_refused() {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let elsewhere = pb::ReplicaRegion { region: Some("eu-west-1".to_owned()), ..Default::default() };
+    let request = pb::CreateSecretRequest { add_replica_regions: vec![elsewhere], ..create("r") };
+    assert!(validate::create(&request, &SEALED, &world.state, &mut admission).is_err());
+    for name in ["a", "b"] {
+        let made = validate::create(&create(name), &SEALED, &world.state, &mut admission).expect("made");
+        world.apply(made.1.expect("it is new"));
+    }
+    let listed = |order: &str| {
+        let (sort_by, sort_order) = (Some("name".to_owned()), Some(order.to_owned()));
+        let request = pb::ListSecretsRequest { sort_by, sort_order, ..Default::default() };
+        let page = validate::list(&request, &world.state).expect("listed");
+        page.items.iter().map(|secret| secret.name.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!((listed("asc"), listed("desc")), (vec!["a".into(), "b".into()], vec!["b".into(), "a".into()]));
+}

@@ -1,0 +1,110 @@
+//! Names of services.
+
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, gone};
+use crate::command::{Rejection, Reply};
+use crate::core::id::Generation;
+use crate::servicediscovery::limits::OPERATIONS;
+use crate::servicediscovery::view::instances;
+use crate::servicediscovery::{Change, Command, Instance, Name, Namespace, name_in_use, namespace_in_use};
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    match &command.change {
+        Change::PutNamespace(namespace) => put_namespace(context, namespace)?,
+        Change::DeleteNamespace(id) => {
+            if context.state.discovery.names_in(id).next().is_some() {
+                return Err(namespace_in_use().into());
+            }
+            context.state.discovery.namespaces.remove(id).ok_or_else(|| gone("namespace", id))?;
+        }
+        Change::PutName(name) => put_name(context, name)?,
+        Change::DeleteName(id) => {
+            let name = context.state.discovery.name(id).ok_or_else(|| gone("name", id))?;
+            // What belongs to a service goes with it.
+            if name.owner.is_none() && !instances::of(context.state, name).is_empty() {
+                return Err(name_in_use().into());
+            }
+            context.state.discovery.names.remove(id);
+        }
+        Change::PutInstance { name, id, instance } => put_instance(context, name, id, instance)?,
+        Change::DeleteInstance { name, id } => {
+            let now = context.now;
+            let name = name_mut(context, name)?;
+            name.instances.remove(id).ok_or_else(|| gone("instance", id))?;
+            name.instances_at = now;
+        }
+    }
+    let operations = &mut context.state.discovery.operations;
+    operations.extend(command.operation.iter().cloned().map(Arc::new));
+    while operations.len() > OPERATIONS {
+        operations.pop_front();
+    }
+    APPLIED
+}
+
+/// Void unless its generation is the next, and while another has its name.
+fn put_namespace(context: &mut Context<'_>, namespace: &Namespace) -> Result<(), Rejection> {
+    let tables = &context.state.discovery;
+    check(namespace.generation, tables.namespace(&namespace.id).map(|known| known.generation))?;
+    let is_taken = |other: &Namespace| {
+        let both_have_records = other.kind.has_records() == namespace.kind.has_records();
+        other.id != namespace.id && other.name == namespace.name && both_have_records
+    };
+    if tables.namespaces().any(is_taken) {
+        return Err(Rejection::Stale { seen: 0, current: 1 });
+    }
+    context.state.discovery.namespaces.insert(namespace.id.clone(), Arc::new(namespace.clone()));
+    Ok(())
+}
+
+/// As [`put_namespace`]. Its instances stay as they are.
+fn put_name(context: &mut Context<'_>, name: &Name) -> Result<(), Rejection> {
+    let tables = &context.state.discovery;
+    let known = tables.name(&name.id);
+    check(name.generation, known.map(|known| known.generation))?;
+    if tables.namespace(&name.namespace).is_none() {
+        return Err(gone("namespace", &name.namespace));
+    }
+    let is_taken = |other: &Name| other.id != name.id && other.name == name.name;
+    // Two that were made at once may have chosen the same address.
+    let stands = |other: &Name| other.id != name.id && other.endpoint == name.endpoint;
+    let is_stood_for = name.endpoint.is_some() && tables.names().any(stands);
+    if is_stood_for || tables.names_in(&name.namespace).any(is_taken) {
+        return Err(Rejection::Stale { seen: 0, current: 1 });
+    }
+    let (instances, instances_at) =
+        known.map(|known| (known.instances.clone(), known.instances_at)).unwrap_or_default();
+    let next = Name { instances, instances_at, ..name.clone() };
+    context.state.discovery.names.insert(name.id.clone(), Arc::new(next));
+    Ok(())
+}
+
+fn put_instance(
+    context: &mut Context<'_>,
+    name: &str,
+    id: &str,
+    instance: &Instance,
+) -> Result<(), Rejection> {
+    let now = context.now;
+    let name = name_mut(context, name)?;
+    let before = name.instances.insert(id.to_owned(), Arc::new(instance.clone()));
+    // How it is does not count.
+    if before.is_none_or(|before| before.attributes != instance.attributes) {
+        name.instances_at = now;
+    }
+    Ok(())
+}
+
+fn check(generation: Generation, known: Option<Generation>) -> Result<(), Rejection> {
+    let current = known.unwrap_or(0);
+    if generation == current + 1 {
+        return Ok(());
+    }
+    Err(Rejection::Stale { seen: generation.saturating_sub(1), current })
+}
+
+fn name_mut<'a>(context: &'a mut Context<'_>, id: &str) -> Result<&'a mut Name, Rejection> {
+    let name = context.state.discovery.names.get_mut(id);
+    name.map(Arc::make_mut).ok_or_else(|| gone("name", id))
+}

@@ -1,0 +1,465 @@
+//! Cloud Map: what may be asked of namespaces, and in the files beside, of the names in them and of who is found there.
+
+use std::collections::BTreeMap;
+
+use berth_proto::discovery::v1 as pb;
+
+use crate::command::Command;
+use crate::core::arn::resource_part;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::Ids;
+use crate::core::page::{self, Order, Page};
+use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::core::time::Timestamp;
+use crate::ec2::subnet;
+use crate::servicediscovery::limits::NAMESPACES;
+use crate::servicediscovery::{self, Change, Kind, Name, Namespace, Operation, namespace_in_use, next_of};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided};
+
+pub mod describe;
+mod filter;
+pub mod instance;
+pub mod name;
+
+use filter::Filter;
+
+/// How long resolvers may remember that a name is not there, unless something else is said. Source: Cloud Map guide, `SOA`.
+const SOA_TTL_S: u32 = 15;
+/// Source: Cloud Map API.
+const DESCRIPTION_LENGTH: usize = 1_024;
+const PAGE: usize = 100;
+/// How long it is known what was done.
+const OPERATION_MEMORY: std::time::Duration = std::time::Duration::from_secs(24 * 3_600);
+
+/// A namespace that is to be made.
+#[derive(Clone, Debug)]
+pub struct NewNamespace<'a> {
+    /// Who is asked for its names.
+    pub kind: Kind,
+    /// Its name.
+    pub name: &'a str,
+    /// By which a repeated request is known.
+    pub request_id: &'a str,
+    /// For people.
+    pub description: &'a str,
+    /// What people mark it with.
+    pub tags: &'a [pb::Tag],
+    /// What was said of its records.
+    pub properties: Option<&'a pb::DnsNamespaceProperties>,
+}
+
+/// What is to be another of a namespace.
+#[derive(Clone, Debug)]
+pub struct NamespaceUpdate<'a> {
+    /// What it has to be.
+    pub kind: Kind,
+    /// Its id or ARN.
+    pub id: &'a str,
+    /// For people; nothing where it stays.
+    pub description: Option<&'a str>,
+    /// What was said of its records.
+    pub properties: Option<&'a pb::DnsNamespaceProperties>,
+}
+
+/// CreateHttpNamespace, CreatePrivateDnsNamespace and CreatePublicDnsNamespace: the id of what was done.
+pub fn create(new: &NewNamespace<'_>, view: &State, admission: &mut Admission) -> Decided<String> {
+    check_name(new.name, new.kind)?;
+    check_description(new.description)?;
+    let tables = view.discovery();
+    let is_it =
+        |known: &&Namespace| known.name == new.name && known.kind.has_records() == new.kind.has_records();
+    if let Some(known) = tables.namespaces().find(is_it) {
+        let made = |done: &&Operation| {
+            done.kind == "CREATE_NAMESPACE" && done.targets.get("NAMESPACE") == Some(&known.id)
+        };
+        let is_repeated = !new.request_id.is_empty() && known.request_id == new.request_id;
+        if let Some(done) = tables.operations().find(made).filter(|_| is_repeated && known.kind == new.kind) {
+            return Ok((done.id.clone(), None));
+        }
+        let text = format!("Namespace with name {} already exists: {}", new.name, known.id);
+        return Err(ApiError::new(Exception::NamespaceAlreadyExists, text));
+    }
+    if tables.namespaces().count() >= NAMESPACES {
+        return Err(too_many("namespaces", NAMESPACES));
+    }
+    let (_, operation, command) = make(new, admission)?;
+    Ok((operation, Some(command)))
+}
+
+/// A namespace without DNS, and the command that makes it.
+pub(crate) fn make_http(
+    name: &str,
+    view: &State,
+    admission: &mut Admission,
+) -> Result<(Namespace, Command), ApiError> {
+    let new =
+        NewNamespace { kind: Kind::Http, name, request_id: "", description: "", tags: &[], properties: None };
+    // Other services have other names for what is invalid.
+    let told = |error: ApiError| ApiError::invalid(error.message);
+    check_name(name, Kind::Http).map_err(told)?;
+    if view.discovery().namespaces().count() >= NAMESPACES {
+        return Err(too_many("namespaces", NAMESPACES));
+    }
+    make(&new, admission).map(|(namespace, _, command)| (namespace, command)).map_err(told)
+}
+
+/// The namespace, the id of what was done, and the command.
+fn make(new: &NewNamespace<'_>, admission: &mut Admission) -> Result<(Namespace, String, Command), ApiError> {
+    let namespace = Namespace {
+        id: id("ns", &mut admission.ids),
+        name: new.name.to_owned(),
+        kind: new.kind,
+        description: new.description.to_owned(),
+        request_id: new.request_id.to_owned(),
+        ttl_s: soa_ttl(new.properties)?.unwrap_or(SOA_TTL_S),
+        created_at: admission.now,
+        tags: tags(new.tags)?,
+        generation: 1,
+    };
+    let targets = [("NAMESPACE", namespace.id.clone())];
+    let done = operation("CREATE_NAMESPACE", targets, admission);
+    let operation = done.id.clone();
+    let command = command(Change::PutNamespace(Box::new(namespace.clone())), Some(done));
+    Ok((namespace, operation, command))
+}
+
+/// UpdateHttpNamespace, UpdatePrivateDnsNamespace and UpdatePublicDnsNamespace: the id of what was done.
+pub fn update(change: &NamespaceUpdate<'_>, view: &State, admission: &mut Admission) -> Accepted<String> {
+    let known = find(change.id, view)?;
+    if known.kind != change.kind {
+        let text = format!("{} is a namespace of the type {}.", known.id, known.kind.as_str());
+        return Err(invalid(text));
+    }
+    let mut next = Namespace { generation: known.generation + 1, ..known.clone() };
+    if let Some(description) = change.description {
+        check_description(description)?;
+        description.clone_into(&mut next.description);
+    }
+    next.ttl_s = soa_ttl(change.properties)?.unwrap_or(next.ttl_s);
+    let done = operation("UPDATE_NAMESPACE", [("NAMESPACE", next.id.clone())], admission);
+    Ok((done.id.clone(), command(Change::PutNamespace(Box::new(next)), Some(done))))
+}
+
+/// DeleteNamespace: the id of what was done.
+pub fn delete(
+    request: &pb::DeleteNamespaceRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let known = find(request.id(), view)?;
+    if view.discovery().names_in(&known.id).next().is_some() {
+        return Err(namespace_in_use());
+    }
+    let done = operation("DELETE_NAMESPACE", [("NAMESPACE", known.id.clone())], admission);
+    Ok((done.id.clone(), command(Change::DeleteNamespace(known.id.clone()), Some(done))))
+}
+
+/// GetNamespace.
+pub fn get(request: &pb::GetNamespaceRequest, view: &State) -> Result<pb::Namespace, ApiError> {
+    let found = find(request.id(), view)?;
+    let summary = summary(found, view);
+    Ok(pb::Namespace {
+        id: summary.id,
+        arn: summary.arn,
+        resource_owner: summary.resource_owner,
+        name: summary.name,
+        r#type: summary.r#type,
+        description: summary.description,
+        service_count: summary.service_count,
+        properties: summary.properties,
+        create_date: summary.create_date,
+        creator_request_id: some(&found.request_id),
+    })
+}
+
+/// ListNamespaces.
+pub fn list(
+    request: &pb::ListNamespacesRequest,
+    view: &State,
+) -> Result<Page<pb::NamespaceSummary>, ApiError> {
+    let filters = request.filters.iter().map(|given| {
+        Filter::new(
+            (given.name(), given.condition(), &given.values),
+            &["TYPE", "NAME", "HTTP_NAME", "RESOURCE_OWNER"],
+        )
+    });
+    let filters: Vec<Filter<'_>> = filters.collect::<Result<_, _>>()?;
+    let matches = |namespace: &&Namespace| {
+        filters.iter().all(|filter| match filter.name() {
+            "TYPE" => filter.matches(namespace.kind.as_str()),
+            "RESOURCE_OWNER" => filter.matches("SELF"),
+            _ => filter.matches(&namespace.name),
+        })
+    };
+    let found = view.discovery().namespaces().filter(matches).map(|namespace| summary(namespace, view));
+    cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
+}
+
+/// GetOperation.
+pub fn get_operation(
+    request: &pb::GetOperationRequest,
+    view: &State,
+    now: Timestamp,
+) -> Result<pb::Operation, ApiError> {
+    let mut known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_MEMORY);
+    let found = known.find(|done| done.id == request.operation_id()).ok_or_else(|| {
+        let text = format!("No operation with ID {} was found.", request.operation_id());
+        ApiError::new(Exception::OperationNotFound, text)
+    })?;
+    Ok(pb::Operation {
+        id: Some(found.id.clone()),
+        owner_account: Some(view.scope().account.clone()),
+        r#type: Some(found.kind.clone()),
+        // All of it was one entry of the log.
+        status: Some("SUCCESS".to_owned()),
+        create_date: Some(found.at.to_message()),
+        update_date: Some(found.at.to_message()),
+        targets: found.targets.clone(),
+        ..pb::Operation::default()
+    })
+}
+
+/// ListOperations.
+pub fn list_operations(
+    request: &pb::ListOperationsRequest,
+    view: &State,
+    now: Timestamp,
+) -> Result<Page<pb::OperationSummary>, ApiError> {
+    let filters = request.filters.iter().map(|given| {
+        Filter::new(
+            (given.name(), given.condition(), &given.values),
+            &["NAMESPACE_ID", "SERVICE_ID", "STATUS", "TYPE", "UPDATE_DATE"],
+        )
+    });
+    let filters: Vec<Filter<'_>> = filters.collect::<Result<_, _>>()?;
+    let matches = |done: &&Operation| {
+        let target = |kind: &str| done.targets.get(kind).map(String::as_str).unwrap_or_default();
+        filters.iter().all(|filter| match filter.name() {
+            "NAMESPACE_ID" => filter.matches(target("NAMESPACE")),
+            "SERVICE_ID" => filter.matches(target("SERVICE")),
+            "TYPE" => filter.matches(&done.kind),
+            "UPDATE_DATE" => filter.matches_time(done.at),
+            // The filter has a name of its own for it. Source: Cloud Map API, `OperationFilter`.
+            _ => filter.matches("SUCCESS") || filter.matches("SUCCEED"),
+        })
+    };
+    let known = view.discovery().operations().filter(|done| now.since(done.at) < OPERATION_MEMORY);
+    let found = known
+        .filter(matches)
+        .map(|done| pb::OperationSummary { id: Some(done.id.clone()), status: Some("SUCCESS".to_owned()) });
+    cut(found, (request.next_token.as_deref(), request.max_results), |one| one.id().to_owned())
+}
+
+/// TagResource and UntagResource.
+pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let put = tags(put)?;
+    let changed = |known: &BTreeMap<String, String>| {
+        let mut tags = known.clone();
+        tags.retain(|key, _| !remove.contains(key));
+        tags.extend(put.clone());
+        if tags.len() > TAGS_PER_RESOURCE {
+            let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags.");
+            return Err(ApiError::new(Exception::TooManyTagsOfResource, text));
+        }
+        Ok(tags)
+    };
+    let change = match tagged(arn, view)? {
+        Tagged::Namespace(known) => Change::PutNamespace(Box::new(Namespace {
+            tags: changed(&known.tags)?,
+            generation: known.generation + 1,
+            ..known.clone()
+        })),
+        Tagged::Name(known) => {
+            Change::PutName(Box::new(Name { tags: changed(&known.tags)?, ..next_of(known) }))
+        }
+    };
+    Ok(((), command(change, None)))
+}
+
+/// ListTagsForResource.
+pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
+    let tags = match tagged(arn, view)? {
+        Tagged::Namespace(known) => &known.tags,
+        Tagged::Name(known) => &known.tags,
+    };
+    let tag =
+        |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+    Ok(tags.iter().map(tag).collect())
+}
+
+enum Tagged<'a> {
+    Namespace(&'a Namespace),
+    Name(&'a Name),
+}
+
+fn tagged<'a>(arn: &str, view: &'a State) -> Result<Tagged<'a>, ApiError> {
+    let (tables, scope) = (view.discovery(), view.scope());
+    let namespace = tables.namespaces().find(|namespace| namespace.arn(scope) == arn).map(Tagged::Namespace);
+    namespace.or_else(|| tables.registry(arn, scope).map(Tagged::Name)).ok_or_else(|| {
+        ApiError::new(Exception::ResourceNotFound, format!("The resource {arn} can't be found."))
+    })
+}
+
+/// The namespace of an id or an ARN.
+pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiError> {
+    let id = id_of("namespace", reference)?;
+    let found = view.discovery().namespace(id);
+    let found = found.filter(|found| reference == id || found.arn(view.scope()) == reference);
+    found.ok_or_else(|| {
+        ApiError::new(Exception::DiscoveryNamespaceNotFound, format!("Namespace not found: {reference}"))
+    })
+}
+
+/// There is one network for all, which every namespace is in. Ids that were made elsewhere will do.
+pub fn check_vpc(id: &str, view: &State) -> Result<(), ApiError> {
+    let own = subnet::id("vpc", &view.scope().region);
+    if id.is_empty() {
+        return Err(invalid(format!("Vpc can not be blank. That of this region is {own}.")));
+    }
+    Ok(())
+}
+
+/// What a namespace may be called.
+fn check_name(name: &str, kind: Kind) -> Result<(), ApiError> {
+    let longest = if kind.has_records() { 253 } else { 1_024 };
+    let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic());
+    if name.is_empty() || name.len() > longest || !is_printable || name.starts_with("arn:") {
+        return Err(invalid(format!(
+            "The name of a namespace has 1 to {longest} letters, digits and signs: {name:?}."
+        )));
+    }
+    if kind.has_records() && !is_domain(name) {
+        return Err(invalid(format!("{name} is no name of a domain.")));
+    }
+    if kind == Kind::Public && !name.contains('.') {
+        return Err(invalid(format!("A public namespace is below another domain, and {name} is not.")));
+    }
+    Ok(())
+}
+
+/// Whether resolvers can ask for it.
+pub(crate) fn is_domain(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+        (1..=63).contains(&label.len()) && label.bytes().all(allowed)
+    };
+    name.strip_suffix('.').unwrap_or(name).split('.').all(is_label)
+}
+
+fn check_description(text: &str) -> Result<(), ApiError> {
+    if text.len() <= DESCRIPTION_LENGTH {
+        return Ok(());
+    }
+    Err(invalid(format!("A description has at most {DESCRIPTION_LENGTH} characters.")))
+}
+
+fn soa_ttl(properties: Option<&pb::DnsNamespaceProperties>) -> Result<Option<u32>, ApiError> {
+    let records = properties.and_then(|properties| properties.dns_properties.as_ref());
+    let given = records.and_then(|records| records.soa.as_ref()).and_then(|soa| soa.ttl);
+    given.map(|given| ttl("SOA", given)).transpose()
+}
+
+/// Seconds for which an answer may be remembered. Source: Cloud Map API, `RecordTTL`.
+fn ttl(of: &str, given: i64) -> Result<u32, ApiError> {
+    let allowed = u32::try_from(given).ok().filter(|ttl_s| i32::try_from(*ttl_s).is_ok());
+    allowed.ok_or_else(|| invalid(format!("The TTL of {of} is between 0 and {}, not {given}.", i32::MAX)))
+}
+
+fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
+    let names = view.discovery().names_in(&namespace.id).count();
+    let dns_properties = namespace.kind.has_records().then(|| pb::DnsProperties {
+        // Nobody serves zones by their ids, and clients want one.
+        hosted_zone_id: Some(namespace.id.replace("ns-", "Z").to_uppercase()),
+        soa: Some(pb::Soa { ttl: Some(i64::from(namespace.ttl_s)) }),
+    });
+    pb::NamespaceSummary {
+        id: Some(namespace.id.clone()),
+        arn: Some(namespace.arn(view.scope())),
+        resource_owner: Some(view.scope().account.clone()),
+        name: Some(namespace.name.clone()),
+        r#type: Some(namespace.kind.as_str().to_owned()),
+        description: some(&namespace.description),
+        service_count: i32::try_from(names).ok(),
+        properties: Some(pb::NamespaceProperties {
+            // Terraform's provider reads it of every kind, and ends without it.
+            dns_properties: Some(dns_properties.unwrap_or_default()),
+            http_properties: Some(pb::HttpProperties { http_name: Some(namespace.name.clone()) }),
+        }),
+        create_date: Some(namespace.created_at.to_message()),
+    }
+}
+
+/// The command for a change, and for what clients hear of it.
+pub(crate) fn command(change: Change, operation: Option<Operation>) -> Command {
+    Command::Discovery(Box::new(servicediscovery::Command { change, operation }))
+}
+
+/// What is done with these.
+fn operation<const N: usize>(
+    kind: &str,
+    targets: [(&str, String); N],
+    admission: &mut Admission,
+) -> Operation {
+    let targets = targets.into_iter().map(|(kind, id)| (kind.to_owned(), id));
+    let id = format!("{}-{}", letters(&mut admission.ids, 26), letters(&mut admission.ids, 8));
+    Operation { id, kind: kind.to_owned(), at: admission.now, targets: targets.collect() }
+}
+
+/// Such as `ns-` and 16 letters and digits. Never one that was there before: clients remember them.
+pub(crate) fn id(kind: &str, ids: &mut Ids) -> String {
+    format!("{kind}-{}", letters(ids, 16))
+}
+
+fn letters(ids: &mut Ids, count: usize) -> String {
+    const ALL: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
+    let mut number = ids.number();
+    let mut next = || {
+        let place = usize::try_from(number % 36).expect("it is less than 36");
+        number /= 36;
+        char::from(ALL[place])
+    };
+    std::iter::repeat_with(&mut next).take(count.min(24)).collect()
+}
+
+/// The id in a reference, which may be an ARN.
+fn id_of<'a>(kind: &str, reference: &'a str) -> Result<&'a str, ApiError> {
+    if reference.is_empty() {
+        return Err(invalid("An ID can not be blank."));
+    }
+    resource_part(kind, reference).map_err(|_| invalid(format!("{reference} is no ARN of a {kind}.")))
+}
+
+fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    as_input(of_pairs(given.iter().map(|tag| (tag.key(), tag.value()))))
+}
+
+fn cut<T>(
+    items: impl IntoIterator<Item = T>,
+    (next_token, max_results): (Option<&str>, Option<i32>),
+    key: impl Fn(&T) -> String,
+) -> Result<Page<T>, ApiError> {
+    Ok(as_input(page::parse(next_token, max_results, PAGE))?.cut(items, Order::Ascending, key))
+}
+
+/// What other services call an invalid parameter.
+fn as_input<T>(checked: Result<T, ApiError>) -> Result<T, ApiError> {
+    checked.map_err(|error| invalid(error.message))
+}
+
+fn invalid(text: impl Into<String>) -> ApiError {
+    ApiError::new(Exception::InvalidInput, text)
+}
+
+fn too_many(what: &str, limit: usize) -> ApiError {
+    let text = format!("There are {limit} {what} already, which is the limit.");
+    ApiError::new(Exception::DiscoveryLimitExceeded, text)
+}
+
+/// What is empty is not shown.
+fn some(text: &str) -> Option<String> {
+    Some(text.to_owned()).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

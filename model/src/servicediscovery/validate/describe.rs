@@ -1,0 +1,101 @@
+//! Names for people: what each leads to, whose it is, and who meets there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::admin::v1 as pb;
+
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::ServiceKey;
+use crate::ecs::view::name as ecs_name;
+use crate::servicediscovery::view::connect;
+use crate::servicediscovery::view::dns::{Names, canonical, full_name, names_of, names_of_balancers};
+use crate::state::State;
+
+/// What the answers of resolvers do not say.
+#[derive(Default)]
+struct About {
+    namespace: String,
+    services: BTreeSet<String>,
+    clients: BTreeSet<String>,
+    port: u32,
+}
+
+/// DescribeNames. Load balancers have theirs in `domain`.
+pub fn describe(
+    request: &pb::DescribeNamesRequest,
+    view: &State,
+    domain: &str,
+) -> Result<pb::DescribeNamesResponse, ApiError> {
+    let wanted: BTreeSet<String> = request.names.iter().map(|name| canonical(name)).collect();
+    let cluster = ecs_name::cluster(Some(request.cluster.as_str()).filter(|name| !name.is_empty()), view)?;
+    let mut about = about(view);
+    about.extend(about_balancers(view, domain));
+    let mut names = Vec::new();
+    let told = Names::of(view).with_balancers(view, domain).whole();
+    for told in told.names.into_iter().chain(told.balancers) {
+        let about = about.remove(&told.name).unwrap_or_default();
+        let is_of =
+            request.service.is_empty() || about.services.contains(&format!("{cluster}/{}", request.service));
+        if is_of && (wanted.is_empty() || wanted.contains(&told.name)) {
+            let About { namespace, services, clients, port } = about;
+            let (services, clients) = (services.into_iter().collect(), clients.into_iter().collect());
+            names.push(pb::ServiceName { name: Some(told), namespace, services, clients, port });
+        }
+    }
+    let is_missing =
+        |wanted: &&String| !names.iter().any(|name| name.name.as_ref().is_some_and(|it| it.name == **wanted));
+    if let Some(missing) = wanted.iter().find(is_missing) {
+        return Err(ApiError::new(Exception::ResourceNotFound, format!("There is no name {missing}.")));
+    }
+    Ok(pb::DescribeNamesResponse { names })
+}
+
+/// Which services are behind each load balancer. The name of a service behind a gateway leads to that one alone.
+fn about_balancers(view: &State, domain: &str) -> BTreeMap<String, About> {
+    let routes = view.gateways().routes().map(|(key, route)| (canonical(&route.host), key.to_string()));
+    let routes: BTreeMap<String, String> = routes.collect();
+    let named = names_of_balancers(view, domain).map(|(name, balancer)| {
+        let groups: BTreeSet<&str> = balancer.groups().collect();
+        let behind = view.services().filter(|service| {
+            service.spec.load_balancers.iter().any(|one| groups.contains(one.target_group_arn()))
+        });
+        let services = match routes.get(&name) {
+            Some(service) => BTreeSet::from([service.clone()]),
+            None => behind.map(|service| service.key.to_string()).collect(),
+        };
+        (name, About { services, ..About::default() })
+    });
+    named.collect()
+}
+
+/// By the names as they are told.
+fn about(view: &State) -> BTreeMap<String, About> {
+    let (tables, mut all) = (view.discovery(), BTreeMap::<String, About>::new());
+    let clients = |namespace: &str, but: &ServiceKey| {
+        let meets = view.services().filter(|service| service.namespace() == Some(namespace));
+        let meets = meets.filter(|service| service.key != *but);
+        meets.map(|service| service.key.to_string()).collect::<BTreeSet<_>>()
+    };
+    for endpoint in connect::endpoints(view) {
+        let Some(namespace) = tables.namespace(&endpoint.name.namespace) else { continue };
+        let Some((names, port)) = names_of(view, &endpoint) else { continue };
+        for name in names {
+            let about = all.entry(name).or_default();
+            about.namespace.clone_from(&namespace.name);
+            about.services.insert(endpoint.service.key.to_string());
+            about.clients = clients(&namespace.arn(view.scope()), &endpoint.service.key);
+            about.port = port.into();
+        }
+    }
+    for name in tables.names().filter(|name| name.records.is_some()) {
+        let Some(namespace) = tables.namespace(&name.namespace) else { continue };
+        let arn = name.arn(view.scope());
+        let registers = view.services().filter(|service| {
+            service.spec.service_registries.iter().any(|registry| registry.registry_arn() == arn)
+        });
+        let about = all.entry(full_name(name, namespace)).or_default();
+        about.namespace.clone_from(&namespace.name);
+        about.services.extend(registers.map(|service| service.key.to_string()));
+    }
+    all
+}

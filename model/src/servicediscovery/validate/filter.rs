@@ -1,0 +1,72 @@
+//! Filters of lists.
+
+use super::invalid;
+use crate::core::error::ApiError;
+use crate::core::time::Timestamp;
+
+/// A filter that makes sense.
+#[derive(Debug)]
+pub(super) struct Filter<'a> {
+    name: &'a str,
+    condition: Condition,
+    values: &'a [String],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Condition {
+    Equal,
+    In,
+    Between,
+    BeginsWith,
+}
+
+// === impl Filter ===
+
+impl<'a> Filter<'a> {
+    /// Reads one that may be about these.
+    pub(super) fn new(
+        (name, condition, values): (&'a str, &str, &'a [String]),
+        known: &[&str],
+    ) -> Result<Self, ApiError> {
+        if !known.contains(&name) {
+            return Err(invalid(format!("A filter is about one of {}, not {name:?}.", known.join(", "))));
+        }
+        let (condition, takes) = match condition {
+            "" | "EQ" => (Condition::Equal, 1..=1),
+            "IN" => (Condition::In, 1..=usize::MAX),
+            "BETWEEN" => (Condition::Between, 2..=2),
+            "BEGINS_WITH" => (Condition::BeginsWith, 1..=1),
+            other => return Err(invalid(format!("There is no condition {other}."))),
+        };
+        if !takes.contains(&values.len()) {
+            return Err(invalid(format!("The filter {name} has {} values.", values.len())));
+        }
+        Ok(Self { name, condition, values })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.name
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        match self.condition {
+            Condition::Equal | Condition::In => self.values.iter().any(|value| value == text),
+            Condition::BeginsWith => self.values.iter().any(|value| text.starts_with(value.as_str())),
+            Condition::Between => {
+                self.values.first().is_some_and(|from| from.as_str() <= text)
+                    && self.values.last().is_some_and(|to| text <= to.as_str())
+            }
+        }
+    }
+
+    /// Times are seconds since 1970, with whatever comes after a point.
+    pub(super) fn matches_time(&self, at: Timestamp) -> bool {
+        let seconds = |value: &String| value.split('.').next().and_then(|digits| digits.parse::<i64>().ok());
+        let values: Vec<i64> = self.values.iter().filter_map(seconds).collect();
+        let at = at.unix_ms() / 1_000;
+        match values.as_slice() {
+            [from, to] if self.condition == Condition::Between => (*from..=*to).contains(&at),
+            values => values.contains(&at),
+        }
+    }
+}

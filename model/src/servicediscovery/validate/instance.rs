@@ -1,0 +1,273 @@
+//! Who is found under a name, and who registers there by hand.
+
+use std::collections::BTreeMap;
+
+use berth_proto::discovery::v1 as pb;
+
+use super::name::find;
+use super::{command, cut, invalid, operation};
+use crate::core::error::{ApiError, Exception};
+use crate::core::page::Page;
+use crate::servicediscovery::limits::{INSTANCE_ATTRIBUTES, INSTANCES_PER_NAME};
+use crate::servicediscovery::view::instances::{self, ADDRESS, ADDRESS_V6, ALIAS, FIRST_HEALTH, Found, PORT};
+use crate::servicediscovery::{Change, Instance, Name};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided, unsupported};
+
+/// Source: Cloud Map API, `InstanceId`, `AttrKey` and `AttrValue`.
+const ID_LENGTH: usize = 64;
+const KEY_LENGTH: usize = 255;
+const VALUE_LENGTH: usize = 1_024;
+/// Instances that one DiscoverInstances gives. Source: Cloud Map API.
+const DISCOVERED: i32 = 100;
+const MOST_DISCOVERED: i32 = 1_000;
+
+/// RegisterInstance: the id of what was done.
+pub fn register(
+    request: &pb::RegisterInstanceRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let name = find(request.service_id(), view)?;
+    let id = request.instance_id();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_/:.@-".contains(&byte);
+    if id.is_empty() || id.len() > ID_LENGTH || !id.bytes().all(is_allowed) {
+        let rule = format!("1 to {ID_LENGTH} letters, digits and _ / : . @ -");
+        return Err(invalid(format!("The ID of an instance has {rule}: {id:?}.")));
+    }
+    if instances::of(view, name).iter().any(|found| found.task().is_some() && found.id == id) {
+        return Err(is_a_task(id));
+    }
+    check_attributes(&request.attributes, name)?;
+    let known = name.instances.get(id);
+    if known.is_none() && name.instances.len() >= INSTANCES_PER_NAME {
+        return Err(super::too_many("instances of the service", INSTANCES_PER_NAME));
+    }
+    let is_ill = match request.attributes.get(FIRST_HEALTH).map(String::as_str) {
+        Some("UNHEALTHY") if name.is_checked => known.is_none_or(|known| known.is_ill),
+        _ => known.is_some_and(|known| known.is_ill),
+    };
+    let instance = Instance {
+        attributes: request.attributes.clone(),
+        request_id: request.creator_request_id().to_owned(),
+        is_ill,
+    };
+    let done = operation("REGISTER_INSTANCE", targets(name, id), admission);
+    let (name, id) = (name.id.clone(), id.to_owned());
+    Ok((done.id.clone(), command(Change::PutInstance { name, id, instance }, Some(done))))
+}
+
+/// DeregisterInstance: the id of what was done.
+pub fn deregister(
+    request: &pb::DeregisterInstanceRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let name = find(request.service_id(), view)?;
+    let id = request.instance_id();
+    by_hand(name, id, view)?;
+    let done = operation("DEREGISTER_INSTANCE", targets(name, id), admission);
+    let (name, id) = (name.id.clone(), id.to_owned());
+    Ok((done.id.clone(), command(Change::DeleteInstance { name, id }, Some(done))))
+}
+
+/// UpdateInstanceCustomHealthStatus.
+pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &State) -> Decided<()> {
+    let name = find(request.service_id(), view)?;
+    if !name.is_checked {
+        let text = format!("The service {} has no HealthCheckCustomConfig.", name.id);
+        return Err(ApiError::new(Exception::CustomHealthNotFound, text));
+    }
+    let known = by_hand(name, request.instance_id(), view)?;
+    let is_ill = match request.status() {
+        "HEALTHY" => false,
+        "UNHEALTHY" => true,
+        other => return Err(invalid(format!("Status is HEALTHY or UNHEALTHY, not {other:?}."))),
+    };
+    if known.is_ill == is_ill {
+        return Ok(((), None));
+    }
+    let instance = Instance { is_ill, ..known.clone() };
+    let (name, id) = (name.id.clone(), request.instance_id().to_owned());
+    Ok(((), Some(command(Change::PutInstance { name, id, instance }, None))))
+}
+
+/// GetInstance.
+pub fn get(request: &pb::GetInstanceRequest, view: &State) -> Result<pb::GetInstanceResponse, ApiError> {
+    let name = find(request.service_id(), view)?;
+    let found = instances::of(view, name);
+    let found = found.iter().find(|found| found.id == request.instance_id());
+    let found = found.ok_or_else(|| missing(request.instance_id()))?;
+    let request_id = name.instances.get(&found.id).map(|known| known.request_id.clone());
+    let account = view.scope().account.clone();
+    Ok(pb::GetInstanceResponse {
+        resource_owner: Some(account.clone()),
+        instance: Some(pb::Instance {
+            id: Some(found.id.clone()),
+            creator_request_id: request_id.filter(|id| !id.is_empty()),
+            attributes: found.attributes(view),
+            created_by_account: Some(account),
+        }),
+    })
+}
+
+/// ListInstances.
+pub fn list(request: &pb::ListInstancesRequest, view: &State) -> Result<Page<pb::InstanceSummary>, ApiError> {
+    let name = find(request.service_id(), view)?;
+    let paging = (request.next_token.as_deref(), request.max_results);
+    let page = cut(instances::of(view, name), paging, |found| found.id.clone())?;
+    let summary = |found: &Found<'_>| pb::InstanceSummary {
+        id: Some(found.id.clone()),
+        attributes: found.attributes(view),
+        created_by_account: Some(view.scope().account.clone()),
+    };
+    Ok(Page { items: page.items.iter().map(summary).collect(), next_token: page.next_token })
+}
+
+/// GetInstancesHealthStatus.
+pub fn health(
+    request: &pb::GetInstancesHealthStatusRequest,
+    view: &State,
+) -> Result<pb::GetInstancesHealthStatusResponse, ApiError> {
+    let name = find(request.service_id(), view)?;
+    let found = instances::of(view, name);
+    if let Some(id) = request.instances.iter().find(|id| !found.iter().any(|found| found.id == **id)) {
+        return Err(missing(id));
+    }
+    let is_asked = |found: &Found<'_>| request.instances.is_empty() || request.instances.contains(&found.id);
+    let paging = (request.next_token.as_deref(), request.max_results);
+    let page = cut(found.into_iter().filter(is_asked), paging, |found| found.id.clone())?;
+    let status = page.items.iter().map(|found| (found.id.clone(), word(name, found).to_owned()));
+    Ok(pb::GetInstancesHealthStatusResponse { status: status.collect(), next_token: page.next_token })
+}
+
+/// DiscoverInstances.
+pub fn discover(
+    request: &pb::DiscoverInstancesRequest,
+    view: &State,
+) -> Result<pb::DiscoverInstancesResponse, ApiError> {
+    let name = by_names(request.namespace_name(), request.service_name(), view)?;
+    let most = request.max_results.unwrap_or(DISCOVERED);
+    let most = usize::try_from(most).ok().filter(|_| (1..=MOST_DISCOVERED).contains(&most));
+    let most = most.ok_or_else(|| invalid(format!("MaxResults is between 1 and {MOST_DISCOVERED}.")))?;
+    let found = instances::of(view, name).into_iter().map(|found| (found.attributes(view), found));
+    let has = |attributes: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
+        wanted.iter().all(|(key, value)| attributes.get(key) == Some(value))
+    };
+    let mut found: Vec<_> =
+        found.filter(|(attributes, _)| has(attributes, &request.query_parameters)).collect();
+    // These count where somebody has them.
+    if found.iter().any(|(attributes, _)| has(attributes, &request.optional_parameters)) {
+        found.retain(|(attributes, _)| has(attributes, &request.optional_parameters));
+    }
+    let any_well = found.iter().any(|(_, found)| !found.is_ill);
+    match request.health_status() {
+        "ALL" => {}
+        "HEALTHY" => found.retain(|(_, found)| !found.is_ill),
+        "UNHEALTHY" => found.retain(|(_, found)| found.is_ill),
+        "" | "HEALTHY_OR_ELSE_ALL" => found.retain(|(_, found)| !found.is_ill || !any_well),
+        other => return Err(invalid(format!("There is no HealthStatus {other}."))),
+    }
+    found.truncate(most);
+    let summary = |(attributes, found): (BTreeMap<String, String>, Found<'_>)| pb::HttpInstanceSummary {
+        health_status: Some(word(name, &found).to_owned()),
+        instance_id: Some(found.id),
+        namespace_name: request.namespace_name.clone(),
+        service_name: request.service_name.clone(),
+        attributes,
+    };
+    let instances_revision = Some(instances::changed_at(view, name).unix_ms());
+    Ok(pb::DiscoverInstancesResponse {
+        instances: found.into_iter().map(summary).collect(),
+        instances_revision,
+    })
+}
+
+/// DiscoverInstancesRevision.
+pub fn revision(request: &pb::DiscoverInstancesRevisionRequest, view: &State) -> Result<i64, ApiError> {
+    let name = by_names(request.namespace_name(), request.service_name(), view)?;
+    Ok(instances::changed_at(view, name).unix_ms())
+}
+
+fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a Name, ApiError> {
+    let tables = view.discovery();
+    let mut alike = tables.namespaces().filter(|known| known.name == namespace).peekable();
+    if alike.peek().is_none() {
+        let text = format!("Namespace not found: {namespace}");
+        return Err(ApiError::new(Exception::DiscoveryNamespaceNotFound, text));
+    }
+    let found = alike.find_map(|known| tables.names_in(&known.id).find(|known| known.name == name));
+    found.ok_or_else(|| ApiError::new(Exception::DiscoveryNameNotFound, format!("Service not found: {name}")))
+}
+
+/// Where nobody checks, nobody knows.
+fn word(name: &Name, found: &Found<'_>) -> &'static str {
+    match found.is_ill {
+        true => "UNHEALTHY",
+        false if found.task().is_none() && !name.is_checked => "UNKNOWN",
+        false => "HEALTHY",
+    }
+}
+
+fn by_hand<'a>(name: &'a Name, id: &str, view: &State) -> Result<&'a Instance, ApiError> {
+    if let Some(known) = name.instances.get(id) {
+        return Ok(known);
+    }
+    if instances::of(view, name).iter().any(|found| found.id == id) {
+        return Err(is_a_task(id));
+    }
+    Err(missing(id))
+}
+
+fn is_a_task(id: &str) -> ApiError {
+    let text = format!("The instance {id} is a task of an ECS service, which says where and how it is.");
+    ApiError::new(Exception::DiscoveryInUse, text)
+}
+
+fn missing(id: &str) -> ApiError {
+    ApiError::new(Exception::DiscoveryInstanceNotFound, format!("Instance not found: {id}"))
+}
+
+fn targets(name: &Name, id: &str) -> [(&'static str, String); 2] {
+    [("INSTANCE", id.to_owned()), ("SERVICE", name.id.clone())]
+}
+
+fn check_attributes(attributes: &BTreeMap<String, String>, name: &Name) -> Result<(), ApiError> {
+    if attributes.len() > INSTANCE_ATTRIBUTES {
+        return Err(invalid(format!("An instance has at most {INSTANCE_ATTRIBUTES} attributes.")));
+    }
+    let is_printable =
+        |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
+    for (key, value) in attributes {
+        let fits = (1..=KEY_LENGTH).contains(&key.len()) && value.len() <= VALUE_LENGTH;
+        if !fits || !is_printable(key) || !is_printable(value) {
+            return Err(invalid(format!("The attribute {key:?} has a key or a value that cannot be.")));
+        }
+    }
+    let given = |name: &str| attributes.get(name).map(String::as_str);
+    if given("AWS_ALIAS_DNS_NAME").is_some() || given("AWS_EC2_INSTANCE_ID").is_some() {
+        return Err(unsupported("An instance by AWS_ALIAS_DNS_NAME or AWS_EC2_INSTANCE_ID"));
+    }
+    let reads = |name: &str, is_right: bool| match given(name) {
+        Some(text) if !is_right => Err(invalid(format!("{name} cannot be {text:?}."))),
+        _ => Ok(()),
+    };
+    reads(ADDRESS, given(ADDRESS).is_some_and(|text| text.parse::<core::net::Ipv4Addr>().is_ok()))?;
+    reads(ADDRESS_V6, given(ADDRESS_V6).is_some_and(|text| text.parse::<core::net::Ipv6Addr>().is_ok()))?;
+    reads(PORT, given(PORT).is_some_and(|text| text.parse::<u16>().is_ok_and(|port| port > 0)))?;
+    reads(ALIAS, given(ALIAS).is_some_and(super::is_domain))?;
+    reads(FIRST_HEALTH, given(FIRST_HEALTH).is_some_and(|text| ["HEALTHY", "UNHEALTHY"].contains(&text)))?;
+    let needs = |kind: &str| match kind {
+        "A" => ADDRESS,
+        "AAAA" => ADDRESS_V6,
+        "SRV" => PORT,
+        _ => ALIAS,
+    };
+    let records = name.records.iter().flat_map(|records| records.ttls_s.keys());
+    match records.map(|kind| (kind, needs(kind))).find(|(_, needed)| given(needed).is_none()) {
+        None => Ok(()),
+        Some((kind, needed)) => {
+            Err(invalid(format!("The service has {kind} records, so its instances need {needed}.")))
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Services whose ports others reach by name.
+
+use serde_json::{Value as Json, json};
+
+use crate::command::{Command, Outcome, Rejection};
+use crate::core::error::ApiError;
+use crate::core::id::ServiceKey;
+use crate::ecs::command::{AdvanceService, RolloutStep};
+use crate::ecs::service::rollout::Stage;
+use crate::ecs::validate::{cluster, service};
+use crate::elbv2::compatibility::understood;
+use crate::elbv2::validate::tests::rules::lets_in;
+use crate::elbv2::view::table::table;
+use crate::servicediscovery::view::dns::Names;
+use crate::validate::tests::json::message;
+use crate::validate::tests::world::{World, verdict, with};
+
+/// A cluster whose services meet in the namespace `shop`, and the definition of a web server.
+fn shop() -> World {
+    let mut world = World::new();
+    meet_in(&mut world, "default", "shop");
+    let ports = json!([
+        {"containerPort": 8080, "name": "http", "appProtocol": "http"},
+        {"containerPort": 53, "name": "names", "protocol": "udp"},
+    ]);
+    world.register(&json!({
+        "family": "web", "networkMode": "awsvpc",
+        "containerDefinitions": [{"name": "web", "image": "nginx", "memory": 100, "portMappings": ports}],
+    }));
+    world
+}
+
+fn meet_in(world: &mut World, cluster: &str, namespace: &str) {
+    let request = json!({"cluster": cluster, "serviceConnectDefaults": {"namespace": namespace}});
+    let mut admission = world.admission();
+    let (_, command) = cluster::update(&message(&request), &world.state, &mut admission).expect("admitted");
+    assert_eq!(world.apply(command), Outcome::Applied);
+}
+
+fn create(world: &mut World, name: &str, connected: &Json) -> Result<(ServiceKey, Command), ApiError> {
+    let request = json!({
+        "serviceName": name, "taskDefinition": "web", "desiredCount": 1,
+        "networkConfiguration": {"awsvpcConfiguration": {"subnets": ["subnet-1"], "securityGroups": ["sg-1"]}},
+        "serviceConnectConfiguration": with(&json!({"enabled": true}), connected.clone()),
+    });
+    let mut admission = world.admission();
+    service::create(&message(&request), &world.state, &mut admission)
+}
+
+fn named(alias: Json) -> Json {
+    json!({"services": [with(&json!({"portName": "http"}), alias)]})
+}
+
+/// The names that tasks can ask for, each with the address that stands for it.
+fn told(world: &World) -> Vec<(String, String)> {
+    let whole = Names::of(&world.state).whole();
+    whole.names.into_iter().map(|name| (name.name, name.endpoint)).collect()
+}
+
+fn names(world: &World) -> Vec<String> {
+    told(world).into_iter().map(|(name, _)| name).collect()
+}
+
+#[test]
+fn a_port_has_a_name_and_an_address_as_long_as_its_service() {
+    let mut world = shop();
+    let alias = json!({"clientAliases": [{"port": 80, "dnsName": "Web"}]});
+    let (key, command) = create(&mut world, "web", &named(alias)).expect("admitted");
+    world.apply(command);
+    let told = told(&world);
+    let [(plain, address), (full, same)] = told.as_slice() else { panic!("{told:?}") };
+    assert_eq!((plain.as_str(), full.as_str(), address), ("web", "web.shop", same));
+
+    let served = table(&world.state);
+    let [listener] = served.listeners.as_slice() else { panic!("{served:?}") };
+    assert_eq!((listener.port, &listener.address), (80, address));
+    let http = listener.http.as_ref().expect("it speaks HTTP");
+    assert_eq!((http.request_timeout_s, http.idle_timeout_s), (15, 300));
+    assert_eq!(served.target_groups.len(), 1);
+    let older = understood(served, 4, true);
+    assert!(older.listeners.is_empty() && older.target_groups.is_empty(), "older proxies are not told");
+
+    let request = json!({"cluster": "default", "service": key.name.to_string(), "force": true});
+    let (_, command) = service::delete(&message(&request), &world.state).expect("admitted");
+    world.apply(command);
+    assert_eq!(names(&world), Vec::<String>::new());
+    assert!(table(&world.state).listeners.is_empty());
+    let (_, command) = create(&mut world, "other", &named(json!({"discoveryName": "http"}))).expect("free");
+    world.apply(command);
+    assert_eq!(names(&world), ["http.shop"]);
+}
+
+#[test]
+fn what_is_to_be_encrypted_goes_by_the_proxy_of_its_host_and_no_other_way() {
+    let mut world = shop();
+    let issuer =
+        json!({"issuerCertificateAuthority": {"awsPcaAuthorityArn": world.state.scope().authority()}});
+    let (_, command) = create(&mut world, "web", &named(json!({"tls": issuer}))).expect("admitted");
+    assert_eq!(command.level(), 11);
+    world.apply(command);
+    let served = table(&world.state);
+    let [port, passage] = served.listeners.as_slice() else { panic!("{served:?}") };
+    assert!(!port.is_passage && passage.is_passage && served.target_groups[0].is_secure);
+    for older in [understood(served.clone(), 5, true), understood(served, 6, false)] {
+        assert!(older.listeners.is_empty() && older.target_groups.is_empty(), "{older:?}");
+    }
+}
+
+#[test]
+fn after_a_restore_proxies_keep_the_targets_of_stateless_services_for_a_limited_time() {
+    let at = |seconds: i64| crate::core::time::Timestamp::from_unix_ms(seconds * 1_000);
+    let mut world = shop();
+    let (key, command) = create(&mut world, "web", &named(json!({}))).expect("admitted");
+    world.apply(command);
+    let kept =
+        |world: &World, seconds| crate::elbv2::view::handover::target_groups(&world.state, at(seconds)).len();
+    assert_eq!(kept(&world, 1), 0, "nothing was restored");
+    world.state.go_on_at(1_000, at(0));
+    assert_eq!([1, 119, 120].map(|seconds| kept(&world, seconds)), [1, 1, 0]);
+    let mut single = (**world.state.service(&key).unwrap()).clone();
+    single.bounds.maximum_percent = 100;
+    assert!(!crate::elbv2::view::handover::is_in_progress(&world.state, &single, at(1)));
+}
+
+#[test]
+fn what_could_not_be_obeyed_is_refused() {
+    let mut world = shop();
+    let one = |change: Json| named(change);
+    let invalid = |text: &str| format!("InvalidParameterException: {text}");
+    let later = |what: &str| format!("UnsupportedFeatureException: {what} is not supported yet.");
+    let alias = |change: Json| named(json!({"clientAliases": [with(&json!({"port": 80}), change)]}));
+    let rows = [
+        (one(json!({})), "ok".to_owned()),
+        (json!({}), "ok".to_owned()),
+        (json!({"namespace": "none"}), "NamespaceNotFoundException: Namespace not found: none.".to_owned()),
+        (
+            one(json!({"portName": "web"})),
+            invalid("The task definition has no port mapping with the name \"web\", which portName wants."),
+        ),
+        (one(json!({"portName": "names"})), invalid("The port mapping names is not one TCP port.")),
+        (
+            one(json!({"discoveryName": "a b"})),
+            invalid("discoveryName \"a b\" has at most 64 letters, digits, hyphens and underscores."),
+        ),
+        (alias(json!({"port": 0})), invalid("port of clientAliases is between 1 and 65535, not 0.")),
+        (alias(json!({"dnsName": "a b"})), invalid("dnsName \"a b\" is no name that can be asked for.")),
+        (
+            one(json!({"clientAliases": [{"port": 1}, {"port": 2}]})),
+            invalid("clientAliases can have at most 1 items."),
+        ),
+        (
+            one(json!({"timeout": {"idleTimeoutSeconds": -1}})),
+            invalid("A timeout of serviceConnectConfiguration must not be negative."),
+        ),
+        (
+            one(json!({"tls": {"issuerCertificateAuthority": {}, "kmsKey": "k"}})),
+            later("kmsKey of tls, as keys of certificates are kept nowhere,"),
+        ),
+        (
+            one(json!({"ingressPortOverride": 81})),
+            later("ingressPortOverride, as there is no proxy in the task,"),
+        ),
+    ];
+    for (change, expected) in rows {
+        assert_eq!(verdict(create(&mut world, "web", &change)), expected, "{change}");
+    }
+}
+
+#[test]
+fn of_two_that_want_one_name_at_once_the_second_gets_nothing() {
+    let mut world = shop();
+    let first = create(&mut world, "first", &named(json!({}))).expect("free");
+    let second = create(&mut world, "second", &named(json!({}))).expect("still free");
+    world.apply(first.1);
+    let before = world.state.clone();
+    assert!(matches!(world.try_apply(second.1), Err(Rejection::Stale { .. })));
+    assert_eq!(world.state.services().count(), 1, "there is no service without its name");
+    assert_eq!(world.state.discovery(), before.discovery());
+    let taken = "InvalidParameterException: discoveryName http is taken in the namespace shop.";
+    assert_eq!(verdict(create(&mut world, "second", &named(json!({})))), taken);
+}
+
+#[test]
+fn a_name_that_means_two_things_is_told_with_its_namespace_alone() {
+    let mut world = shop();
+    meet_in(&mut world, "default", "other");
+    let alias = |namespace: &str| {
+        with(
+            &named(json!({"clientAliases": [{"port": 80, "dnsName": "web"}]})),
+            json!({"namespace": namespace}),
+        )
+    };
+    for namespace in ["shop", "other"] {
+        let (_, command) = create(&mut world, namespace, &alias(namespace)).expect("admitted");
+        world.apply(command);
+    }
+    assert_eq!(names(&world), ["web.other", "web.shop"]);
+    let stands: std::collections::BTreeSet<_> =
+        told(&world).into_iter().map(|(_, address)| address).collect();
+    assert_eq!(stands.len(), 2);
+}
+
+#[test]
+fn groups_of_the_tasks_say_who_may_ask_for_them() {
+    let mut world = shop();
+    let (_, made) = create(&mut world, "web", &named(json!({}))).expect("admitted");
+    world.apply(made);
+    let restricted = |world: &World| {
+        let served = table(&world.state);
+        served.listeners.iter().map(|one| (one.is_restricted, one.sources.clone())).collect::<Vec<_>>()
+    };
+    assert_eq!(restricted(&world), [(false, Vec::new())], "a group that nobody made restricts nothing");
+    world.apply(Command::PutSecurityGroup(Box::new(lets_in(8080, "10.1.0.0/16"))));
+    assert_eq!(
+        restricted(&world),
+        [(true, vec!["10.1.0.0/16".to_owned()])],
+        "though clients ask for another port"
+    );
+}
+
+#[test]
+fn a_new_revision_gets_its_share_of_what_comes_by_name_and_all_tests() {
+    let mut world = shop();
+    let tests = json!({"header": {"name": "x-try", "value": {"exact": "yes"}}});
+    let alias = json!({"clientAliases": [{"port": 80, "testTrafficRules": tests}]});
+    let (key, command) = create(&mut world, "web", &named(alias)).expect("admitted");
+    world.apply(command);
+    let update = json!({
+        "service": "web", "forceNewDeployment": true,
+        "deploymentConfiguration": {"strategy": "CANARY", "canaryConfiguration": {"canaryPercent": 5.0}},
+    });
+    let mut admission = world.admission();
+    let (_, command) = service::update(&message(&update), &world.state, &mut admission).expect("admitted");
+    world.apply(command);
+    let served = |world: &World| {
+        let served = table(&world.state).listeners.remove(0);
+        let weights: Vec<u32> = served.shares.iter().map(|share| share.weight).collect();
+        (weights, served.rules)
+    };
+    assert_eq!(served(&world), (vec![1], Vec::new()), "nobody knows yet who has the traffic");
+
+    let service = world.state.service(&key).expect("a service").clone();
+    let [next, before] = [0, 1].map(|at| service.deployments[at].id);
+    let steps = vec![
+        RolloutStep::Assign { deployment: next, groups: Vec::new(), before: Some(before) },
+        RolloutStep::Enter(Stage::TestTrafficShift),
+        RolloutStep::Shift(50),
+    ];
+    let advance = AdvanceService {
+        key: key.clone(),
+        generation: service.generation,
+        rollouts: Vec::new(),
+        ended: Vec::new(),
+        steady: false,
+        retire: false,
+        events: Vec::new(),
+        desired_count: None,
+        steps,
+    };
+    world.apply(Command::AdvanceService(advance.clone()));
+    let (weights, rules) = served(&world);
+    assert_eq!(weights, [950, 50]);
+    let test = &rules[0].conditions[0];
+    assert_eq!((test.name.as_str(), test.patterns.as_slice()), ("x-try", &["yes".to_owned()][..]));
+    assert_eq!(table(&world.state).target_groups.len(), 2);
+
+    world.apply(Command::AdvanceService(AdvanceService {
+        ended: vec![before],
+        steps: Vec::new(),
+        ..advance
+    }));
+    assert_eq!(served(&world), (vec![1], Vec::new()), "there is nobody else");
+}

@@ -1,0 +1,164 @@
+//! Network aliases: names by which the tasks of a security group reach a service on any port, as on a Docker network.
+//!
+//! The names resolve to a virtual IP address that lasts as long as the service, so a client may cache it. Each agent translates that address
+//! to a task in its packet filter, before security groups are applied.
+
+use std::collections::BTreeMap;
+
+use berth_proto::agent::v1 as wire;
+use berth_proto::ecs::v1 as ecs;
+
+use super::dns::canonical;
+use crate::core::id::ServiceKey;
+use crate::ecs::service::shifting::ALL;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
+use crate::elbv2::Standing;
+use crate::servicediscovery::Name;
+use crate::state::State;
+
+/// The aliases in a Service Connect configuration.
+pub fn of(connect: Option<&ecs::ServiceConnectConfiguration>) -> &[ecs::NetworkAliases] {
+    connect.filter(|connect| connect.enabled()).map_or(&[], |connect| &connect.network_aliases)
+}
+
+/// The Cloud Map service that reserves the virtual IP address of a service.
+pub fn holder(key: &ServiceKey) -> String {
+    format!("{}._vip", key.name)
+}
+
+/// Applies an update from a controller to the networks that an agent knows.
+pub fn merge(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names) {
+    known.retain(|old| {
+        let is_replaced = update.is_whole || update.networks.iter().any(|new| new.group_id == old.group_id);
+        !is_replaced && !update.gone_networks.contains(&old.group_id)
+    });
+    known.extend(update.networks.iter().cloned());
+}
+
+/// Every security group in which a service has aliases, by id.
+pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
+    let mut networks: BTreeMap<String, wire::AliasNetwork> = BTreeMap::new();
+    for (service, name) in services(view) {
+        let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
+        let entry = wire::AliasedService {
+            names: Vec::new(),
+            address: name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+            targets: targets(view, service).into_iter().filter_map(address).collect(),
+            tasks: tasks.filter_map(|task| address(task)).collect(),
+        };
+        for aliases in service.aliases() {
+            let Some(group) = view.security_group(aliases.security_group()) else { continue };
+            let network = networks.entry(group.id.clone()).or_insert_with(|| wire::AliasNetwork {
+                group_id: group.id.clone(),
+                group_name: group.name.clone(),
+                ..Default::default()
+            });
+            let names = aliases.names.iter().map(|name| canonical(name)).collect();
+            network.services.push(wire::AliasedService { names, ..entry.clone() });
+        }
+    }
+    if !networks.is_empty() {
+        add_members(view, &mut networks);
+    }
+    networks
+}
+
+/// `ALIAS.NAMESPACE` with task addresses, for clients outside the networks and for agents that do not know virtual IP addresses.
+pub(super) fn qualified_names(view: &State) -> BTreeMap<String, Vec<wire::NamedInstance>> {
+    let instance = |task: &Task| {
+        Some(wire::NamedInstance { id: task.id.to_string(), address: address(task)?, ..Default::default() })
+    };
+    let mut names = BTreeMap::new();
+    for (service, name) in services(view) {
+        let Some(namespace) = view.discovery().namespace(&name.namespace) else { continue };
+        let instances: Vec<_> = targets(view, service).into_iter().filter_map(instance).collect();
+        for alias in service.aliases().iter().flat_map(|aliases| &aliases.names) {
+            names.insert(canonical(&format!("{alias}.{}", namespace.name)), instances.clone());
+        }
+    }
+    names
+}
+
+/// The port that must accept connections before a task is RUNNING: its only port, when nothing else checks the task.
+pub(super) fn awaited_port(view: &State, task: &Task) -> Option<u32> {
+    let service = view.service(&task.service()?)?;
+    let definition = view.task_definition(&task.definition)?;
+    if !service.has_aliases() || service.is_balanced() || definition.facts.has_health_check() {
+        return None;
+    }
+    let [only] = definition.definition.container_definitions.first()?.port_mappings.as_slice() else {
+        return None;
+    };
+    u32::try_from(only.container_port?).ok().filter(|_| only.protocol() != ecs::TransportProtocol::Udp)
+}
+
+// === impl Service ===
+
+impl Service {
+    /// Whether it is reached by network aliases, as Compose services are.
+    pub fn has_aliases(&self) -> bool {
+        !self.aliases().is_empty()
+    }
+
+    fn aliases(&self) -> &[ecs::NetworkAliases] {
+        of(self.spec.service_connect_configuration.as_ref())
+    }
+}
+
+fn services(view: &State) -> impl Iterator<Item = (&Service, &Name)> {
+    view.discovery().names().filter_map(|name| {
+        let service: &Service = view.service(name.owner.as_ref()?)?;
+        if service.status != ServiceStatus::Active
+            || !service.has_aliases()
+            || name.name != holder(&service.key)
+        {
+            return None;
+        }
+        let namespace = view.discovery().namespace(&name.namespace)?.arn(view.scope());
+        (service.namespace() == Some(&namespace)).then_some((service, name))
+    })
+}
+
+fn add_members(view: &State, networks: &mut BTreeMap<String, wire::AliasNetwork>) {
+    let ids: BTreeMap<String, String> =
+        networks.values().map(|one| (one.group_name.clone(), one.group_id.clone())).collect();
+    let mut domains = BTreeMap::new();
+    for task in view.tasks().filter(|task| !task.is_stopped()) {
+        for group in task.network.iter().flat_map(|network| &network.security_groups) {
+            let Some(network) = networks.get_mut(ids.get(group).unwrap_or(group)) else { continue };
+            let domain = domains
+                .entry((&task.cluster, task.service()))
+                .or_insert_with(|| canonical(view.search_domain(task).unwrap_or_default()));
+            network.members.extend(address(task).map(|address| (address, domain.clone())));
+        }
+    }
+}
+
+fn address(task: &Task) -> Option<String> {
+    task.observed.address.map(|address| address.to_string())
+}
+
+/// The tasks that get new connections: the readiest ones. A task that is still starting is reachable when there is no other, as in Docker.
+fn targets<'a>(view: &'a State, service: &'a Service) -> Vec<&'a Task> {
+    let rank = |task: &Task| {
+        let is_checked = view.task_definition(&task.definition).is_some_and(|it| it.facts.has_health_check());
+        let is_ready = task.observed.last_status == TaskStatus::Running
+            && (!is_checked || task.observed.health == Health::Healthy)
+            && task.standing == Some(Standing::Healthy);
+        // Aliases move to a canary only when all other traffic has.
+        let is_live =
+            service.division().is_none_or(|it| (task.deployment() == Some(it.next)) == (it.share == ALL));
+        (view.is_reachable(task), is_ready, task.desired == DesiredStatus::Running, is_live)
+    };
+    let tasks = view.tasks_of(&service.key).map(AsRef::as_ref);
+    let mut tasks: Vec<&Task> = tasks
+        .filter(|task: &&Task| {
+            task.observed.address.is_some() && task.observed.last_status <= TaskStatus::Running
+        })
+        .filter(|task| view.is_reachable(task) || task.desired == DesiredStatus::Running)
+        .collect();
+    let best = tasks.iter().map(|task| rank(task)).max();
+    tasks.retain(|task| Some(rank(task)) == best);
+    tasks
+}

@@ -1,0 +1,254 @@
+//! What tasks are answered when they ask for a name: all names of a region, made anew from the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use berth_proto::agent::v1 as wire;
+
+use super::instances::{self, ALIAS, Found, Source};
+use super::{alias, connect};
+use crate::elbv2::LoadBalancer;
+use crate::servicediscovery::{Name, Namespace};
+use crate::state::State;
+
+/// The longest that an answer may be remembered, whatever its name says: an instance that leaves is reached for as long.
+pub const LONGEST_TTL: Duration = Duration::from_secs(5);
+
+/// All names of a region.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Names {
+    zones: Vec<wire::NameZone>,
+    names: BTreeMap<String, wire::Name>,
+    balancers: BTreeMap<String, wire::Name>,
+    networks: BTreeMap<String, wire::AliasNetwork>,
+}
+
+// === impl Names ===
+
+impl Names {
+    /// Those that there are now.
+    pub fn of(view: &State) -> Self {
+        let tables = view.discovery();
+        let zones = tables.namespaces().filter(|namespace| namespace.kind.has_records());
+        let zone = |namespace: &Namespace| wire::NameZone {
+            domain: canonical(&namespace.name),
+            ttl_s: capped(namespace.ttl_s),
+            is_shared: namespace.kind == crate::servicediscovery::Kind::Public,
+        };
+        let found = instances::all(view);
+        let name = |name: &Name| {
+            let records = name.records.as_ref()?;
+            let namespace = tables.namespace(&name.namespace).filter(|it| it.kind.has_records())?;
+            let full = full_name(name, namespace);
+            let found = found.get(name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
+            let ttls_s = records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s)));
+            let told = wire::Name {
+                name: full.clone(),
+                is_weighted: records.is_weighted,
+                ttls_s: ttls_s.collect(),
+                instances: found.iter().map(instance).collect(),
+                endpoint: String::new(),
+                relay: None,
+            };
+            Some((full, told))
+        };
+        let mut names: BTreeMap<String, wire::Name> = tables.names().filter_map(name).collect();
+        names.extend(connected(view, &found));
+        for (name, instances) in alias::qualified_names(view) {
+            let record = wire::Name {
+                name: name.clone(),
+                ttls_s: remembered("A"),
+                instances,
+                ..wire::Name::default()
+            };
+            names.entry(name).or_insert(record);
+        }
+        Self {
+            zones: zones.map(zone).collect(),
+            names,
+            balancers: BTreeMap::new(),
+            networks: alias::networks(view),
+        }
+    }
+
+    /// With those of load balancers, which are in this domain.
+    pub fn with_balancers(mut self, view: &State, domain: &str) -> Self {
+        let told = names_of_balancers(view, domain)
+            .filter_map(|(name, balancer)| Some((name.clone(), balanced(name, balancer)?)));
+        self.balancers = told.filter(|(name, _)| !self.names.contains_key(name)).collect();
+        self
+    }
+
+    /// Without the instances that are reached over TLS alone: agents would lead tasks to them where there is no proxy.
+    pub fn guarded(mut self, view: &State) -> Self {
+        for endpoint in connect::endpoints(view).filter(connect::Endpoint::is_secure) {
+            let names = names_of(view, &endpoint).map(|(names, _)| names);
+            let own = endpoint.name.endpoint.map(|address| address.to_string());
+            for name in names.into_iter().flatten() {
+                let told = self.names.get_mut(&name).filter(|told| Some(&told.endpoint) == own.as_ref());
+                told.into_iter().for_each(|told| told.instances.clear());
+            }
+        }
+        self
+    }
+
+    /// Everything, for who knows nothing.
+    pub fn whole(&self) -> wire::Names {
+        wire::Names {
+            is_whole: true,
+            zones: self.zones.clone(),
+            names: self.names.values().cloned().collect(),
+            gone: Vec::new(),
+            balancers: self.balancers.values().cloned().collect(),
+            networks: self.networks.values().cloned().collect(),
+            gone_networks: Vec::new(),
+        }
+    }
+
+    /// What is different for who knows others; none where nothing is.
+    pub fn news(&self, last: &Self) -> Option<wire::Names> {
+        if self == last {
+            return None;
+        }
+        let (names, mut gone) = changed(&self.names, &last.names);
+        let (balancers, others) = changed(&self.balancers, &last.balancers);
+        gone.extend(others);
+        let (networks, gone_networks) = changed(&self.networks, &last.networks);
+        Some(wire::Names {
+            is_whole: false,
+            zones: self.zones.clone(),
+            names,
+            gone,
+            balancers,
+            networks,
+            gone_networks,
+        })
+    }
+}
+
+/// What is new or other than it was, and what is gone.
+fn changed<T: Clone + PartialEq>(
+    now: &BTreeMap<String, T>,
+    last: &BTreeMap<String, T>,
+) -> (Vec<T>, Vec<String>) {
+    let news = now.iter().filter(|(name, told)| last.get(*name) != Some(*told));
+    let gone = last.keys().filter(|name| !now.contains_key(*name));
+    (news.map(|(_, told)| told.clone()).collect(), gone.cloned().collect())
+}
+
+/// What load balancers are called: by the name that each has in this domain, and those of services behind gateways.
+pub fn names_of_balancers<'a>(
+    view: &'a State,
+    domain: &'a str,
+) -> impl Iterator<Item = (String, &'a LoadBalancer)> {
+    let (tables, region) = (view.elb(), &view.scope().region);
+    let own = tables.balancers().map(|balancer| (balancer.dns_name(region, domain), balancer));
+    let through_gateways = view.gateways().routes().filter_map(|(_, route)| {
+        let arn = view.gateways().gateway(&route.gateway)?.balancer.as_ref()?;
+        Some((route.host.clone(), tables.balancer(arn, view.scope())?))
+    });
+    own.chain(through_gateways).map(|(name, balancer)| (canonical(&name), balancer))
+}
+
+/// Where a load balancer is reached from a task: at its own address, or by the proxy of the task's host.
+fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
+    let told = wire::Name { name, ttls_s: remembered("A"), ..wire::Name::default() };
+    match balancer.address {
+        // Each host has that for itself, and each container too.
+        Some(own) if own.is_loopback() => None,
+        Some(own) => {
+            let instance = wire::NamedInstance { address: own.to_string(), ..wire::NamedInstance::default() };
+            Some(wire::Name { instances: vec![instance], ..told })
+        }
+        None => Some(wire::Name { endpoint: connect::PROXY.to_string(), ..told }),
+    }
+}
+
+/// For as long as anything may be.
+fn remembered(kind: &str) -> BTreeMap<String, u32> {
+    BTreeMap::from([(kind.to_owned(), u32::try_from(LONGEST_TTL.as_secs()).unwrap_or(0))])
+}
+
+/// What is reached over proxies, by the names that clients have for it. One that means something else in another namespace is told with that
+/// behind it alone: whoever takes part in a namespace looks there first.
+fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
+    let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
+    let relays = relays(view);
+    for endpoint in connect::endpoints(view) {
+        let Some(([plain, full], _)) = names_of(view, &endpoint) else { continue };
+        let found = found.get(endpoint.name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let told = |name: String| wire::Name {
+            name,
+            ttls_s: remembered("A"),
+            instances: found.iter().map(instance).collect(),
+            endpoint: endpoint.name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+            relay: endpoint.name.endpoint.and_then(|address| relays.get(&address.to_string())).cloned(),
+            ..wire::Name::default()
+        };
+        all.insert(full.clone(), told(full));
+        if let Some(other) = all.insert(plain.clone(), told(plain.clone()))
+            && Some(other.endpoint) != endpoint.name.endpoint.map(|address| address.to_string())
+        {
+            common.insert(plain);
+        }
+    }
+    all.retain(|name, _| !common.contains(name));
+    all
+}
+
+/// By the address of each endpoint: its port, and the clients that a proxy would admit.
+fn relays(view: &State) -> BTreeMap<String, wire::NameRelay> {
+    let relay = |listener: berth_proto::traffic::v1::Listener| {
+        let relay = wire::NameRelay {
+            port: listener.port,
+            is_restricted: listener.is_restricted,
+            sources: listener.sources,
+            barred: listener.barred,
+        };
+        (listener.address, relay)
+    };
+    connect::listeners(view).0.into_iter().map(relay).collect()
+}
+
+/// What clients ask for to reach a port, without its namespace and with it, and the port that they connect to.
+pub fn names_of(view: &State, endpoint: &connect::Endpoint<'_>) -> Option<([String; 2], u16)> {
+    let (alias, port) = endpoint.alias(view)?;
+    let namespace = view.discovery().namespace(&endpoint.name.namespace)?;
+    let (plain, domain) = (canonical(&alias), canonical(&namespace.name));
+    let is_full = plain.strip_suffix(&domain).is_some_and(|own| own.ends_with('.'));
+    let full = if is_full { plain.clone() } else { format!("{plain}.{domain}") };
+    Some(([plain, full], port))
+}
+
+/// What people ask for to find the instances of a name.
+pub fn full_name(name: &Name, namespace: &Namespace) -> String {
+    match name.name.as_str() {
+        // The namespace itself. Source: Cloud Map API, `CreateService.Name`.
+        "." => canonical(&namespace.name),
+        own => canonical(&format!("{own}.{}", namespace.name)),
+    }
+}
+
+/// Names that differ in nothing but the size of their letters are the same.
+pub(crate) fn canonical(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+fn capped(ttl_s: u32) -> u32 {
+    u32::try_from(LONGEST_TTL.as_secs()).map_or(ttl_s, |longest| ttl_s.min(longest))
+}
+
+fn instance(found: &Found<'_>) -> wire::NamedInstance {
+    let alias = match found.source {
+        Source::ByHand(instance) => instance.attributes.get(ALIAS).map(|name| canonical(name)),
+        Source::Task(..) => None,
+    };
+    wire::NamedInstance {
+        id: found.id.to_ascii_lowercase(),
+        address: found.address.map(|address| address.to_string()).unwrap_or_default(),
+        address_v6: found.address_v6.map(|address| address.to_string()).unwrap_or_default(),
+        port: found.port.map(u32::from).unwrap_or_default(),
+        alias: alias.unwrap_or_default(),
+        is_ill: found.is_ill,
+    }
+}

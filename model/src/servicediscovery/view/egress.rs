@@ -1,0 +1,107 @@
+//! Who may not reach a port by its name: a proxy connects for the task that asks, so what that task's own groups let out is looked at here.
+
+use core::net::Ipv4Addr;
+
+use super::connect::Endpoint;
+use crate::ec2::network::Block;
+use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::state::State;
+
+/// The tasks whose groups let out only some.
+pub(super) struct Outward<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
+
+/// A port that is asked for: the container's, the addresses behind it, and the groups that those are in.
+struct Wanted<'a> {
+    port: u16,
+    addresses: Vec<Ipv4Addr>,
+    groups: Vec<&'a str>,
+}
+
+fn is_everything(rule: &Rule) -> bool {
+    let is_anywhere = matches!(&rule.peer, Peer::Addresses(block) if block.prefix() == 0);
+    rule.protocol == Protocol::Any && rule.ports.is_none() && is_anywhere
+}
+
+// === impl Outward ===
+
+impl<'a> Outward<'a> {
+    pub(super) fn of(view: &'a State) -> Self {
+        // Most deployments have no such group, and need not look at their tasks.
+        let is_strict = |group: &SecurityGroup| !group.egress.iter().any(is_everything);
+        if !view.security_groups().any(&is_strict) {
+            return Self(Vec::new());
+        }
+        let running = view.tasks().filter(|task| !task.is_stopped());
+        let strict = running.filter_map(|task| {
+            let named = &task.network.as_ref()?.security_groups;
+            // One that nobody made restricts nothing.
+            let groups: Vec<&SecurityGroup> =
+                named.iter().map(|one| view.security_group(one)).collect::<Option<_>>()?;
+            let is_bound = !groups.is_empty() && groups.iter().all(|group| is_strict(group));
+            Some((task.observed.address?, groups)).filter(|_| is_bound)
+        });
+        Self(strict.collect())
+    }
+
+    /// Those that may not connect to a port, as blocks of one address.
+    pub(super) fn barred(&self, view: &'a State, endpoint: &Endpoint<'_>, port: u16) -> Vec<String> {
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let running = view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
+        let network = endpoint.service.spec.network_configuration.as_ref();
+        let named = network.and_then(|network| network.awsvpc_configuration.as_ref());
+        let named = named.into_iter().flat_map(|network| &network.security_groups);
+        let wanted = Wanted {
+            port,
+            addresses: running.filter_map(|task| view.address_of(task)).collect(),
+            groups: named.filter_map(|one| Some(view.security_group(one)?.id.as_str())).collect(),
+        };
+        let may = |groups: &Vec<&SecurityGroup>| {
+            groups.iter().flat_map(|group| &group.egress).any(|rule| wanted.is_let_out_by(rule))
+        };
+        let barred = self.0.iter().filter(|(_, groups)| !may(groups));
+        barred.map(|(address, _)| Block::around(*address, 32).to_string()).collect()
+    }
+}
+
+// === impl Wanted ===
+
+impl Wanted<'_> {
+    fn is_let_out_by(&self, rule: &Rule) -> bool {
+        let is_fitting = matches!(rule.protocol, Protocol::Any | Protocol::Tcp)
+            && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&self.port));
+        is_fitting
+            && match &rule.peer {
+                // Which of them it will be, nobody knows yet.
+                Peer::Addresses(block) => self.addresses.iter().all(|address| block.contains(*address)),
+                Peer::Group(id) => self.groups.contains(&id.as_str()),
+                Peer::Ipv6(_) => false,
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_lets_out_to_ports_groups_and_addresses() {
+        let address = |last| Ipv4Addr::new(10, 0, 0, last);
+        let wanted = Wanted { port: 80, addresses: vec![address(1), address(200)], groups: vec!["sg-1"] };
+        let to = |peer| Rule { peer, protocol: Protocol::Tcp, ports: Some((80, 81)), ..Rule::everything() };
+        let block = |last, prefix| Peer::Addresses(Block::around(address(last), prefix));
+        let rows = [
+            (Rule::everything(), true),
+            (to(Peer::Group("sg-1".into())), true),
+            (to(Peer::Group("sg-2".into())), false),
+            (to(block(0, 24)), true),
+            (to(block(0, 25)), false),
+            (Rule { ports: Some((443, 443)), ..to(block(0, 0)) }, false),
+            (Rule { protocol: Protocol::Udp, ..to(block(0, 0)) }, false),
+        ];
+        for (rule, expected) in rows {
+            assert_eq!(wanted.is_let_out_by(&rule), expected, "{rule:?}");
+        }
+    }
+}

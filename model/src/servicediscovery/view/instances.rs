@@ -1,0 +1,279 @@
+//! Who is found under a name: tasks of the services that name it as their registry, and what was registered by hand.
+
+use core::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::connect;
+use crate::core::id::TaskId;
+use crate::core::time::Timestamp;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::{Health, Task};
+use crate::elbv2::view::target::reach;
+use crate::servicediscovery::{Instance, Name};
+use crate::state::State;
+
+/// The attributes that lead somewhere. Source: Cloud Map API, `RegisterInstance.Attributes`.
+pub const ADDRESS: &str = "AWS_INSTANCE_IPV4";
+/// See [`ADDRESS`].
+pub const ADDRESS_V6: &str = "AWS_INSTANCE_IPV6";
+/// See [`ADDRESS`].
+pub const PORT: &str = "AWS_INSTANCE_PORT";
+/// See [`ADDRESS`].
+pub const ALIAS: &str = "AWS_INSTANCE_CNAME";
+/// How an instance is before anybody says so.
+pub const FIRST_HEALTH: &str = "AWS_INIT_HEALTH_STATUS";
+
+/// Somebody who is found.
+#[derive(Clone, Debug)]
+pub struct Found<'a> {
+    /// The id of a task, or the one that it was registered with.
+    pub id: String,
+    /// Where it is reached.
+    pub address: Option<Ipv4Addr>,
+    /// See [`Self::address`].
+    pub address_v6: Option<Ipv6Addr>,
+    /// The port that is told of it.
+    pub port: Option<u16>,
+    /// Whether it fails its checks, or has not passed them yet.
+    pub is_ill: bool,
+    /// Who it is.
+    pub source: Source<'a>,
+}
+
+/// See [`Found`].
+#[derive(Clone, Copy, Debug)]
+pub enum Source<'a> {
+    /// A task of a service.
+    Task(&'a Service, &'a Task),
+    /// Registered by hand.
+    ByHand(&'a Instance),
+}
+
+/// Who is found under each name, by the id of that.
+pub fn all(view: &State) -> BTreeMap<&str, Vec<Found<'_>>> {
+    let mut found: BTreeMap<&str, Vec<Found<'_>>> = BTreeMap::new();
+    for name in view.discovery().names() {
+        let by_hand = name.instances.iter().map(|(id, instance)| by_hand(id, instance));
+        found.insert(&name.id, by_hand.collect());
+    }
+    for service in view.services().filter(|service| service.is_registered()) {
+        for (name, one) in tasks(view, service) {
+            if let Some(found) = found.get_mut(name.id.as_str()) {
+                found.push(one);
+            }
+        }
+    }
+    for endpoint in connect::endpoints(view) {
+        found.entry(&endpoint.name.id).or_default().extend(behind(view, &endpoint));
+    }
+    found
+}
+
+/// Who is found under one name.
+pub fn of<'a>(view: &'a State, name: &'a Name) -> Vec<Found<'a>> {
+    if name.owner.is_some() {
+        let endpoint = connect::endpoints(view).find(|endpoint| endpoint.name.id == name.id);
+        return endpoint.iter().flat_map(|endpoint| behind(view, endpoint)).collect();
+    }
+    let services = view.services().filter(|service| service.is_registered());
+    let tasks = services.flat_map(|service| tasks(view, service));
+    let here = tasks.filter(|(of, _)| of.id == name.id).map(|(_, found)| found);
+    name.instances.iter().map(|(id, instance)| by_hand(id, instance)).chain(here).collect()
+}
+
+/// The tasks that are reached over proxies.
+fn behind<'a>(view: &'a State, endpoint: &connect::Endpoint<'a>) -> Vec<Found<'a>> {
+    let service = endpoint.service;
+    let there = view.tasks_of(&service.key).filter(|task| is_there(view, task));
+    let found = |task: &'a std::sync::Arc<Task>| {
+        let places = connect::places(view, service, task);
+        let (_, place) = places.into_iter().find(|(group, _)| *group == endpoint.group())?;
+        Some(of_task(view, (service, task), *place.ip(), Some(place.port())))
+    };
+    there.filter_map(found).collect()
+}
+
+fn is_there(view: &State, task: &Task) -> bool {
+    task.is_running() && view.is_reachable(task)
+}
+
+/// When somebody last came or went, as far as that is remembered. It does not change with anybody's health.
+pub fn changed_at(view: &State, name: &Name) -> Timestamp {
+    let arn = name.arn(view.scope());
+    let services = view.services().filter(|service| service.is_registered());
+    let tasks = services.flat_map(|service| {
+        let is_here = |task: &&std::sync::Arc<Task>| {
+            service.registries_of(task).iter().any(|registry| registry.registry_arn() == arn)
+        };
+        view.tasks_of(&service.key).filter(is_here)
+    });
+    let moment = |task: &std::sync::Arc<Task>| {
+        let ended = task.stop_reason().map(|stop| stop.at);
+        ended.max(task.observed.stopped_at).max(task.observed.started_at)
+    };
+    tasks.filter_map(moment).chain([name.created_at, name.instances_at]).max().unwrap_or_default()
+}
+
+fn by_hand<'a>(id: &str, instance: &'a Instance) -> Found<'a> {
+    let attribute = |name: &str| instance.attributes.get(name);
+    Found {
+        id: id.to_owned(),
+        address: attribute(ADDRESS).and_then(|text| text.parse().ok()),
+        address_v6: attribute(ADDRESS_V6).and_then(|text| text.parse().ok()),
+        port: attribute(PORT).and_then(|text| text.parse().ok()),
+        is_ill: instance.is_ill,
+        source: Source::ByHand(instance),
+    }
+}
+
+/// The tasks of a service that are found, each with its name.
+fn tasks<'a>(view: &'a State, service: &'a Service) -> impl Iterator<Item = (&'a Name, Found<'a>)> {
+    let is_active = service.status == ServiceStatus::Active;
+    let there = view.tasks_of(&service.key).filter(move |task| is_active && is_there(view, task));
+    there.flat_map(move |task| {
+        let found = move |registry: &'a ecs::ServiceRegistry| {
+            let name = view.discovery().registry(registry.registry_arn(), view.scope())?;
+            let (address, port) = place(view, task, registry)?;
+            Some((name, of_task(view, (service, task), address, port)))
+        };
+        service.registries_of(task).iter().filter_map(found)
+    })
+}
+
+fn of_task<'a>(
+    view: &State,
+    (service, task): (&'a Service, &'a Task),
+    address: Ipv4Addr,
+    port: Option<u16>,
+) -> Found<'a> {
+    let definition = view.task_definition(&task.definition);
+    let is_checked = definition.is_some_and(|definition| definition.facts.has_health_check());
+    let is_ill = match task.observed.health {
+        Health::Healthy => false,
+        Health::Unhealthy => true,
+        Health::Unknown => is_checked,
+    };
+    let source = Source::Task(service, task);
+    Found { id: task.id.to_string(), address: Some(address), address_v6: None, port, is_ill, source }
+}
+
+/// Where a task is reached, and the port that is told of it.
+fn place(view: &State, task: &Task, registry: &ecs::ServiceRegistry) -> Option<(Ipv4Addr, Option<u16>)> {
+    let port = |given: Option<i32>| given.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+    if let Some(container_port) = port(registry.container_port) {
+        let place: SocketAddrV4 = reach(view, task, (registry.container_name(), container_port), None)?;
+        return Some((*place.ip(), Some(place.port())));
+    }
+    Some((view.address_of(task)?, port(registry.port)))
+}
+
+/// The ports at which somebody has to listen before a task is found.
+pub fn awaited_ports(view: &State, task: &Task) -> Vec<u32> {
+    let service = task.service().and_then(|key| view.service(&key));
+    let registries = service.map(|service| service.registries_of(task)).unwrap_or_default();
+    let definition = view.task_definition(&task.definition).filter(|_| !registries.is_empty());
+    let containers = definition.iter().flat_map(|definition| &definition.definition.container_definitions);
+    let is_tcp = |mapping: &&ecs::PortMapping| mapping.protocol() != ecs::TransportProtocol::Udp;
+    let open: Vec<i32> = containers
+        .flat_map(|container| &container.port_mappings)
+        .filter(is_tcp)
+        .filter_map(|mapping| mapping.container_port)
+        .collect();
+    let told =
+        |registry: &ecs::ServiceRegistry| registry.container_port.or(registry.port).filter(|port| *port > 0);
+    let port = |registry: &ecs::ServiceRegistry| match (told(registry), open.as_slice()) {
+        (Some(port), open) => open.contains(&port).then_some(port),
+        // Of several it is not said which is meant.
+        (None, [only]) => Some(*only),
+        (None, _) => None,
+    };
+    let registered = registries.iter().filter_map(port).filter_map(|port| u32::try_from(port).ok());
+    let all = registered.chain(connect::ports(view, task).into_iter().map(u32::from));
+    let all = all.chain(super::alias::awaited_port(view, task));
+    all.collect::<BTreeSet<u32>>().into_iter().collect()
+}
+
+// === impl Found ===
+
+impl Found<'_> {
+    /// What is said of it.
+    pub fn attributes(&self, view: &State) -> BTreeMap<String, String> {
+        let (service, task) = match self.source {
+            Source::ByHand(instance) => return instance.attributes.clone(),
+            Source::Task(service, task) => (service, task),
+        };
+        let host = view.instance(task.instance);
+        let set = service.task_sets.iter().find(|set| Some(set.id()) == task.deployment());
+        let external_id = set.and_then(|set| set.spec.external_id.clone());
+        let first = if self.is_ill { "UNHEALTHY" } else { "HEALTHY" };
+        let all = [
+            (ADDRESS, self.address.map(|address| address.to_string())),
+            (PORT, self.port.map(|port| port.to_string())),
+            ("AVAILABILITY_ZONE", host.map(|host| host.zone().to_owned())),
+            ("REGION", Some(view.scope().region.clone())),
+            ("ECS_SERVICE_NAME", Some(service.key.name.to_string())),
+            ("ECS_CLUSTER_NAME", Some(service.key.cluster.to_string())),
+            ("ECS_TASK_DEFINITION_FAMILY", Some(task.definition.family.to_string())),
+            ("ECS_TASK_SET_EXTERNAL_ID", external_id),
+            ("EC2_INSTANCE_ID", host.and_then(|host| host.spec.ec2_instance_id.clone())),
+            (FIRST_HEALTH, Some(first.to_owned())),
+        ];
+        let given = |(name, value): (&str, Option<String>)| {
+            Some((name.to_owned(), value.filter(|value| !value.is_empty())?))
+        };
+        all.into_iter().filter_map(given).collect()
+    }
+
+    /// The task, if it is one.
+    pub fn task(&self) -> Option<TaskId> {
+        match self.source {
+            Source::Task(_, task) => Some(task.id),
+            Source::ByHand(_) => None,
+        }
+    }
+}
+
+// === impl Service ===
+
+impl Service {
+    /// Where a task is registered: as its task set or its revision says.
+    pub fn registries_of(&self, task: &Task) -> &[ecs::ServiceRegistry] {
+        let set = self.task_sets.iter().find(|set| Some(set.id()) == task.deployment());
+        if let Some(set) = set {
+            return &set.spec.service_registries;
+        }
+        let revision = task.deployment().and_then(|id| self.records.revisions.get(&id));
+        &revision.map_or(&self.spec, |revision| &revision.spec).service_registries
+    }
+
+    /// Whether any of its tasks may be found under a name.
+    pub fn is_registered(&self) -> bool {
+        self.registries().next().is_some()
+    }
+
+    /// Where its tasks may be registered, some of them more than once.
+    pub fn registries(&self) -> impl Iterator<Item = &ecs::ServiceRegistry> {
+        let revisions = self.deployments.iter().filter_map(|one| self.records.revisions.get(&one.id));
+        let of_revisions = revisions.flat_map(|revision| &revision.spec.service_registries);
+        let of_sets = self.task_sets.iter().flat_map(|set| &set.spec.service_registries);
+        self.spec.service_registries.iter().chain(of_revisions).chain(of_sets)
+    }
+}
+
+// === impl State ===
+
+impl State {
+    /// Where a task is reached: at an address of its own, or at that of its host.
+    pub fn address_of(&self, task: &Task) -> Option<Ipv4Addr> {
+        task.observed.address.or_else(|| self.host_of(task))
+    }
+
+    /// The address of the host of a task.
+    pub(crate) fn host_of(&self, task: &Task) -> Option<Ipv4Addr> {
+        let host = self.instance(task.instance)?;
+        // An agent that registered with an earlier version has said it for its network alone.
+        host.address.or_else(|| host.network.map(|place| place.address))
+    }
+}

@@ -1,0 +1,4 @@
+//! Validates requests to Systems Manager.
+
+pub mod parameter;
+pub mod session;

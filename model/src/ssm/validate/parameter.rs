@@ -1,0 +1,357 @@
+//! Parameters: what may be asked of them, in the words of the Systems Manager.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_proto::ssm::v1 as pb;
+
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::page::{self, Order};
+use crate::ssm::command::PutParameter;
+use crate::ssm::limits::{
+    ADVANCED_PARAMETER_BYTES, PARAMETER_VERSIONS, PARAMETERS, STANDARD_PARAMETER_BYTES,
+};
+use crate::ssm::parameter::{Parameter, ParameterType, ParameterVersion};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided, Listed};
+
+mod filter;
+pub mod label;
+pub mod tags;
+
+/// Source: SSM API, `PutParameter.Name`: at most 15 levels, 1,011 characters without the ARN's beginning.
+const NAME_LENGTH: usize = 1_011;
+const LEVELS: usize = 15;
+/// Source: SSM API, `GetParameters.Names` and `DeleteParameters.Names`.
+const NAMES: usize = 10;
+/// Source: SSM API, `MaxResults`.
+const RESULTS: usize = 10;
+const DESCRIBED: usize = 50;
+
+const STANDARD: &str = "Standard";
+const ADVANCED: &str = "Advanced";
+
+/// The name in a reference: itself, or the one in its ARN. Of an ARN both spellings are tried, because it does not tell
+/// `name` from `/name`.
+pub fn find<'a>(reference: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
+    match reference.split_once(":parameter/") {
+        Some((arn, _)) if arn.starts_with("arn:") && view.scope().check(reference).is_err() => None,
+        Some((arn, rest)) if arn.starts_with("arn:") => {
+            view.parameter(&format!("/{rest}")).or_else(|| view.parameter(rest))
+        }
+        _ => view.parameter(reference).or_else(|| namesake(reference, view)),
+    }
+}
+
+/// `name` and `/name` are one parameter: the one that is there as the other of them.
+fn namesake<'a>(name: &str, view: &'a State) -> Option<&'a Arc<Parameter>> {
+    match name.strip_prefix('/') {
+        Some(rest) => view.parameter(rest),
+        None => view.parameter(&format!("/{name}")),
+    }
+}
+
+/// A parameter and the version that a selector names: `name`, `name:3`, `name:label`.
+pub fn select<'a>(
+    reference: &str,
+    view: &'a State,
+) -> Result<(&'a Arc<Parameter>, &'a ParameterVersion, Option<String>), ApiError> {
+    if let Some(parameter) = find(reference, view) {
+        return Ok((parameter, parameter.latest(), None));
+    }
+    let missing = || ApiError::new(Exception::ParameterNotFound, "");
+    let (name, selector) = reference.rsplit_once(':').ok_or_else(missing)?;
+    let parameter = find(name, view).ok_or_else(missing)?;
+    // No label begins with a digit.
+    let (kind, version) = match selector.parse() {
+        Ok(number) => ("version", parameter.version(number)),
+        Err(_) => ("label", parameter.labelled(selector)),
+    };
+    let version = version.ok_or_else(|| missing_version(kind, selector, name))?;
+    Ok((parameter, version, Some(format!(":{selector}"))))
+}
+
+/// PutParameter. `seal` encrypts the value for the state.
+pub fn put(
+    request: &pb::PutParameterRequest,
+    sealed_value: &[u8],
+    view: &State,
+    admission: &Admission,
+) -> Accepted<(u64, String)> {
+    let name = request.name();
+    check_name(name)?;
+    let known = view.parameter(name);
+    if let Some(other) = namesake(name, view).filter(|_| known.is_none()) {
+        let text = format!(
+            "The parameter already exists as {}. To overwrite this value, use that name.",
+            other.name
+        );
+        return Err(ApiError::new(Exception::ParameterAlreadyExists, text));
+    }
+    if request.overwrite() && !request.tags.is_empty() {
+        let text = "Invalid request: tags and overwrite can't be used together. To create a parameter with tags, please \
+                    remove overwrite flag. To update tags for an existing parameter, please use AddTagsToResource or \
+                    RemoveTagsFromResource.";
+        return Err(validation(text));
+    }
+    if known.is_some() && !request.overwrite() {
+        let text = "The parameter already exists. To overwrite this value, set the overwrite option in the request to true.";
+        return Err(ApiError::new(Exception::ParameterAlreadyExists, text));
+    }
+    if known.is_none() && view.parameters().count() >= PARAMETERS {
+        let text = format!("{PARAMETERS} parameters exist, which is the most.");
+        return Err(ApiError::new(Exception::ParameterLimitExceeded, text));
+    }
+    if request.allowed_pattern.as_deref().is_some_and(|pattern| !pattern.is_empty()) {
+        return Err(validation("AllowedPattern is not supported: values are kept as they are."));
+    }
+    if !matches!(request.policies(), "" | "[]" | "[{}]") {
+        return Err(validation("Policies are not supported: a parameter stays until it is deleted."));
+    }
+    if let Some(known) = known {
+        check_history(known)?;
+    }
+    let before = known.map(|known| known.latest());
+    let kind = match request.r#type.as_deref() {
+        Some(spelling) => parse_type(spelling)?,
+        None => {
+            before.map(|before| before.kind).ok_or_else(|| validation("A parameter type is required."))?
+        }
+    };
+    let tier = tier(request, before)?;
+    let version = before.map_or(0, |before| before.version) + 1;
+    let kept = |given: &Option<String>, of: fn(&ParameterVersion) -> &String| {
+        given.clone().or_else(|| before.map(|before| of(before).clone())).unwrap_or_default()
+    };
+    let data_type = kept(&request.data_type, |before| &before.data_type);
+    let put = PutParameter {
+        name: name.to_owned(),
+        tags: tags::parse(&request.tags)?,
+        version: ParameterVersion {
+            version,
+            kind,
+            sealed_value: sealed_value.to_vec(),
+            description: kept(&request.description, |before| &before.description),
+            key_id: kept(&request.key_id, |before| &before.key_id),
+            tier: tier.clone(),
+            data_type: if data_type.is_empty() { "text".to_owned() } else { data_type },
+            written_at: admission.now,
+            written_by: admission.principal.clone(),
+            labels: Vec::new(),
+        },
+    };
+    Ok(((version, tier), Command::PutParameter(Box::new(put))))
+}
+
+/// Whether there is room for another value: the oldest goes for it, unless somebody gave it a label.
+fn check_history(known: &Parameter) -> Result<(), ApiError> {
+    let oldest = &known.versions[0];
+    if known.versions.len() < PARAMETER_VERSIONS || oldest.labels.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "You attempted to create a new version of {} by calling the PutParameter API with the overwrite flag. Version {}, \
+         the oldest version, can't be deleted because it has a label associated with it. Move the label to another version \
+         of the parameter, and try again.",
+        known.name, oldest.version
+    );
+    Err(ApiError::new(Exception::ParameterMaxVersionLimitExceeded, text))
+}
+
+/// DeleteParameter.
+pub fn delete(request: &pb::DeleteParameterRequest, view: &State) -> Accepted<()> {
+    let known = find(request.name(), view).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))?;
+    Ok(((), Command::DeleteParameters(vec![known.name.clone()])))
+}
+
+/// What DeleteParameters comes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deletion {
+    /// Those that go.
+    pub names: Vec<String>,
+    /// Those that are not there.
+    pub unknown: Vec<String>,
+}
+
+/// DeleteParameters.
+pub fn delete_many(request: &pb::DeleteParametersRequest, view: &State) -> Decided<Deletion> {
+    check_count(&request.names)?;
+    let (names, unknown): (Vec<_>, Vec<_>) =
+        request.names.iter().cloned().partition(|name| find(name, view).is_some());
+    let known: BTreeSet<String> =
+        names.iter().filter_map(|name| Some(find(name, view)?.name.clone())).collect();
+    let command = (!known.is_empty()).then(|| Command::DeleteParameters(known.into_iter().collect()));
+    Ok((Deletion { names, unknown }, command))
+}
+
+/// The names of GetParameters.
+pub fn check_count(names: &[String]) -> Result<(), ApiError> {
+    if (1..=NAMES).contains(&names.len()) {
+        return Ok(());
+    }
+    Err(validation(format!("Between 1 and {NAMES} names can be given, not {}.", names.len())))
+}
+
+/// GetParametersByPath.
+pub fn by_path(request: &pb::GetParametersByPathRequest, view: &State) -> Listed<Arc<Parameter>> {
+    let path = request.path();
+    if !path.starts_with('/') {
+        let text = "The parameter doesn't meet the parameter name requirements. The parameter name must begin with a \
+                    forward slash \"/\".";
+        return Err(validation(text));
+    }
+    let prefix = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
+    let is_below = |parameter: &&Arc<Parameter>| {
+        let rest = match parameter.name.starts_with('/') {
+            true => parameter.name.strip_prefix(&prefix),
+            // It is at the root.
+            false => Some(&*parameter.name).filter(|_| prefix == "/"),
+        };
+        rest.is_some_and(|rest| request.recursive() || !rest.contains('/'))
+            && filter::pass(&request.parameter_filters, parameter)
+    };
+    filter::check_of_path(&request.parameter_filters)?;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, RESULTS)?;
+    let found = view.parameters().filter(is_below).cloned();
+    Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
+}
+
+/// DescribeParameters.
+pub fn describe(request: &pb::DescribeParametersRequest, view: &State) -> Listed<Arc<Parameter>> {
+    if !request.filters.is_empty() && !request.parameter_filters.is_empty() {
+        return Err(validation(
+            "You can use either Filters or ParameterFilters in a single request.".to_owned(),
+        ));
+    }
+    let older = request.filters.iter().map(filter::of_older_form);
+    let filters: Vec<_> = request.parameter_filters.iter().cloned().chain(older).collect();
+    filter::check(&filters)?;
+    // No other account shares any.
+    let passes = |parameter: &&Arc<Parameter>| !request.shared() && filter::pass(&filters, parameter);
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBED)?;
+    let found = view.parameters().filter(passes).cloned();
+    Ok(bounds.cut(found, Order::Ascending, |parameter| parameter.name.clone()))
+}
+
+/// GetParameterHistory: the parameter and the numbers of a page of its versions.
+pub fn history<'a>(
+    request: &pb::GetParameterHistoryRequest,
+    view: &'a State,
+) -> Result<(&'a Arc<Parameter>, page::Page<u64>), ApiError> {
+    let known = find(request.name(), view).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))?;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DESCRIBED)?;
+    let numbers = known.versions.iter().map(|version| version.version);
+    Ok((known, bounds.cut(numbers, Order::Ascending, |number| format!("{number:020}"))))
+}
+
+/// The version that a list shows of a parameter: the one with the label that was asked for, else the latest.
+pub fn shown<'a>(request: &pb::GetParametersByPathRequest, parameter: &'a Parameter) -> &'a ParameterVersion {
+    filter::labelled(&request.parameter_filters, parameter).unwrap_or_else(|| parameter.latest())
+}
+
+fn missing_version(kind: &str, selector: &str, name: &str) -> ApiError {
+    let text = format!(
+        "Systems Manager could not find {kind} {selector} of {name}. Verify the {kind} and try again."
+    );
+    ApiError::new(Exception::ParameterVersionNotFound, text)
+}
+
+fn check_name(name: &str) -> Result<(), ApiError> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-/".contains(&byte);
+    if name.is_empty() || name.len() > NAME_LENGTH || !name.bytes().all(allowed) {
+        let text = "Parameter name: can't be prefixed with \"ssm\" (case-insensitive). If formed as a path, it can consist of \
+                    sub-paths divided by slash symbol; each sub-path can be formed as a mix of letters, numbers and the \
+                    following 3 symbols .-_";
+        return Err(validation(text));
+    }
+    if name.contains('/') && !name.starts_with('/') {
+        return Err(validation("Parameter name must be a fully qualified name."));
+    }
+    let first = name.trim_start_matches('/').to_ascii_lowercase();
+    if first.starts_with("aws") || first.starts_with("ssm") {
+        return Err(validation(
+            "Parameter name: can't be prefixed with \"aws\" or \"ssm\" (case-insensitive).",
+        ));
+    }
+    if name.trim_matches('/').split('/').count() > LEVELS || name.contains("//") || name.ends_with('/') {
+        return Err(validation(format!(
+            "A parameter name is a path of at most {LEVELS} names, none of them empty."
+        )));
+    }
+    Ok(())
+}
+
+fn parse_type(spelling: &str) -> Result<ParameterType, ApiError> {
+    ParameterType::ALL.into_iter().find(|kind| kind.as_str() == spelling).ok_or_else(|| {
+        let text = format!(
+            "1 validation error detected: Value '{spelling}' at 'type' failed to satisfy constraint: Member must satisfy \
+             enum value set: [SecureString, StringList, String]"
+        );
+        validation(text)
+    })
+}
+
+fn tier(request: &pb::PutParameterRequest, before: Option<&ParameterVersion>) -> Result<String, ApiError> {
+    let length = request.value().len();
+    if length == 0 {
+        return Err(validation("A parameter needs a value."));
+    }
+    let is_large = length > STANDARD_PARAMETER_BYTES;
+    let tier = match request.tier() {
+        "" if before.is_some_and(|before| before.tier == ADVANCED) => ADVANCED,
+        "Intelligent-Tiering" if is_large => ADVANCED,
+        "" | "Intelligent-Tiering" | STANDARD => STANDARD,
+        ADVANCED => ADVANCED,
+        other => {
+            return Err(validation(format!("{other} is no tier: Standard, Advanced, Intelligent-Tiering.")));
+        }
+    };
+    if tier == STANDARD && is_large {
+        let text = format!(
+            "Standard tier parameters support a maximum parameter value of {STANDARD_PARAMETER_BYTES} characters. To \
+             create a larger parameter value, upgrade the parameter to use the advanced-parameter tier."
+        );
+        return Err(validation(text));
+    }
+    if length > ADVANCED_PARAMETER_BYTES {
+        let text = format!(
+            "Advanced tier parameters support a maximum parameter value of {ADVANCED_PARAMETER_BYTES} characters."
+        );
+        return Err(validation(text));
+    }
+    Ok(tier.to_owned())
+}
+
+fn validation(text: impl Into<String>) -> ApiError {
+    ApiError::new(Exception::Validation, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_a_word_or_a_path_from_the_root() {
+        for name in ["db", "/db", "/prod/web/db.url", "a-b_c"] {
+            assert!(check_name(name).is_ok(), "{name}");
+        }
+        for name in ["", "prod/db", "/prod//db", "/prod/", "/aws/x", "ssm-x", "with space", "colon:1"] {
+            assert!(check_name(name).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_value_has_the_size_of_its_tier() {
+        let put = |bytes: usize, tier: &str| pb::PutParameterRequest {
+            value: Some("x".repeat(bytes)),
+            tier: Some(tier.to_owned()),
+            ..pb::PutParameterRequest::default()
+        };
+        let of = |bytes, named: &str| tier(&put(bytes, named), None).ok();
+        assert_eq!(of(STANDARD_PARAMETER_BYTES, "").as_deref(), Some(STANDARD));
+        assert_eq!(of(STANDARD_PARAMETER_BYTES + 1, ""), None);
+        assert_eq!(of(STANDARD_PARAMETER_BYTES + 1, "Intelligent-Tiering").as_deref(), Some(ADVANCED));
+        assert_eq!(of(ADVANCED_PARAMETER_BYTES + 1, ADVANCED), None);
+    }
+}

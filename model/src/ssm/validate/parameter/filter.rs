@@ -1,0 +1,87 @@
+//! Which parameters a list is to have.
+
+use berth_proto::ssm::v1 as pb;
+
+use super::validation;
+use crate::core::error::ApiError;
+use crate::ssm::parameter::{Parameter, ParameterVersion};
+
+/// What stands before the key of a tag.
+const TAG: &str = "tag:";
+const LABEL: &str = "Label";
+
+/// The older form compares whole values, but for names, which may begin with one.
+pub(super) fn of_older_form(filter: &pb::ParametersFilter) -> pb::ParameterStringFilter {
+    let option = if filter.key() == "Name" { "BeginsWith" } else { "Equals" };
+    pb::ParameterStringFilter {
+        key: filter.key.clone(),
+        option: Some(option.to_owned()),
+        values: filter.values.clone(),
+    }
+}
+
+/// Refuses filters that DescribeParameters does not have.
+pub(super) fn check(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
+    check_with(filters, |key, option| match key {
+        "Name" => matches!(option, "" | "Equals" | "BeginsWith" | "Contains"),
+        "Path" => matches!(option, "" | "Recursive" | "OneLevel"),
+        "Type" | "Tier" | "KeyId" | "DataType" => matches!(option, "" | "Equals"),
+        _ => key.starts_with(TAG) && matches!(option, "" | "Equals"),
+    })
+}
+
+/// Refuses filters that GetParametersByPath does not have.
+pub(super) fn check_of_path(filters: &[pb::ParameterStringFilter]) -> Result<(), ApiError> {
+    check_with(filters, |key, option| matches!((key, option), ("Type" | "KeyId" | LABEL, "" | "Equals")))
+}
+
+/// Whether a parameter passes all of them.
+pub(super) fn pass(filters: &[pb::ParameterStringFilter], parameter: &Parameter) -> bool {
+    filters.iter().all(|filter| passes(filter, parameter))
+}
+
+/// The version with a label that is asked for.
+pub(super) fn labelled<'a>(
+    filters: &[pb::ParameterStringFilter],
+    parameter: &'a Parameter,
+) -> Option<&'a ParameterVersion> {
+    let mut wanted = filters.iter().filter(|filter| filter.key() == LABEL).flat_map(|filter| &filter.values);
+    wanted.find_map(|label| parameter.labelled(label))
+}
+
+fn check_with(
+    filters: &[pb::ParameterStringFilter],
+    is_known: impl Fn(&str, &str) -> bool,
+) -> Result<(), ApiError> {
+    match filters.iter().find(|filter| !is_known(filter.key(), filter.option())) {
+        None => Ok(()),
+        Some(other) => {
+            Err(validation(format!("The filter {} {} is not known.", other.key(), other.option())))
+        }
+    }
+}
+
+fn passes(filter: &pb::ParameterStringFilter, parameter: &Parameter) -> bool {
+    let latest = parameter.latest();
+    if let Some(key) = filter.key().strip_prefix(TAG) {
+        let tag = parameter.tags.get(key);
+        return tag.is_some_and(|value| filter.values.is_empty() || filter.values.contains(value));
+    }
+    let holds = |value: &String| match (filter.key(), filter.option()) {
+        ("Name", "BeginsWith") => parameter.name.starts_with(value.as_str()),
+        ("Name", "Contains") => parameter.name.contains(value.as_str()),
+        ("Name", _) => parameter.name == *value,
+        ("Type", _) => latest.kind.as_str() == value,
+        ("Tier", _) => latest.tier == *value,
+        (LABEL, _) => parameter.labelled(value).is_some(),
+        ("KeyId", _) => latest.key_id == *value,
+        ("DataType", _) => latest.data_type == *value,
+        ("Path", option) => {
+            let rest = parameter.name.strip_prefix(value.trim_end_matches('/'));
+            let rest = rest.and_then(|rest| rest.strip_prefix('/'));
+            rest.is_some_and(|rest| option != "OneLevel" || !rest.contains('/'))
+        }
+        _ => false,
+    };
+    filter.values.iter().any(holds)
+}

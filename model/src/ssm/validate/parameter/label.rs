@@ -1,0 +1,144 @@
+//! Labels: names that people give to versions of a parameter, to move them from one to the next.
+
+use std::sync::Arc;
+
+use berth_proto::ssm::v1 as pb;
+
+use super::{missing_version, validation};
+use crate::command::Command;
+use crate::core::error::{ApiError, Exception};
+use crate::ssm::command::LabelParameter;
+use crate::ssm::limits::LABELS_PER_PARAMETER_VERSION;
+use crate::ssm::parameter::{Parameter, ParameterVersion};
+use crate::state::State;
+use crate::validate::Decided;
+
+/// Source: SSM API, `ParameterLabel`.
+const LENGTH: usize = 100;
+
+/// What LabelParameterVersion comes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Labelled {
+    /// The version.
+    pub version: u64,
+    /// What cannot be a label.
+    pub invalid: Vec<String>,
+}
+
+/// What UnlabelParameterVersion comes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unlabelled {
+    /// What the version had.
+    pub removed: Vec<String>,
+    /// What it did not have.
+    pub invalid: Vec<String>,
+}
+
+/// LabelParameterVersion. What cannot be a label is told and left out; the others are given.
+pub fn add(request: &pb::LabelParameterVersionRequest, view: &State) -> Decided<Labelled> {
+    let known = find(request.name(), view)?;
+    let version = match request.parameter_version {
+        None => known.latest(),
+        Some(number) => find_version(known, number)?,
+    };
+    let mut labels = parse(&request.labels)?;
+    let invalid = labels.extract_if(.., |label| !is_label(label)).collect();
+    check_room(known, version.version, &labels)?;
+    let labelled = Labelled { version: version.version, invalid };
+    Ok((labelled, change(known, version, labels, Vec::new())))
+}
+
+/// UnlabelParameterVersion.
+pub fn remove(request: &pb::UnlabelParameterVersionRequest, view: &State) -> Decided<Unlabelled> {
+    let known = find(request.name(), view)?;
+    let number = request.parameter_version.ok_or_else(|| {
+        let text = "1 validation error detected: Value null at 'parameterVersion' failed to satisfy constraint: Member must \
+                    not be null";
+        validation(text)
+    })?;
+    let version = find_version(known, number)?;
+    let (removed, invalid): (Vec<_>, Vec<_>) =
+        parse(&request.labels)?.into_iter().partition(|label| version.labels.contains(label));
+    let command = change(known, version, Vec::new(), removed.clone());
+    Ok((Unlabelled { removed, invalid }, command))
+}
+
+/// Whether a version has room for these labels beside its own.
+pub(crate) fn check_room(known: &Parameter, version: u64, labels: &[String]) -> Result<(), ApiError> {
+    let own = known.version(version).map(|version| version.labels.as_slice()).unwrap_or_default();
+    let count = own.iter().filter(|label| !labels.contains(label)).count() + labels.len();
+    if count <= LABELS_PER_PARAMETER_VERSION {
+        return Ok(());
+    }
+    // As the Systems Manager has it, without a blank between the sentences.
+    let text = format!(
+        "A parameter version can have maximum {LABELS_PER_PARAMETER_VERSION} labels.Move one or more labels to another \
+         version and try again."
+    );
+    Err(ApiError::new(Exception::ParameterVersionLabelLimitExceeded, text))
+}
+
+fn change(
+    known: &Parameter,
+    version: &ParameterVersion,
+    set: Vec<String>,
+    removed: Vec<String>,
+) -> Option<Command> {
+    let changes = !set.is_empty() || !removed.is_empty();
+    let change = LabelParameter { name: known.name.clone(), version: version.version, set, removed };
+    changes.then(|| Command::LabelParameter(Box::new(change)))
+}
+
+/// A parameter by its name; these calls take no ARN.
+fn find<'a>(name: &str, view: &'a State) -> Result<&'a Arc<Parameter>, ApiError> {
+    view.parameter(name).ok_or_else(|| ApiError::new(Exception::ParameterNotFound, ""))
+}
+
+fn find_version(known: &Parameter, number: i64) -> Result<&ParameterVersion, ApiError> {
+    let found = u64::try_from(number).ok().and_then(|number| known.version(number));
+    found.ok_or_else(|| missing_version("version", &number.to_string(), &known.name))
+}
+
+/// The labels of a request, each once.
+fn parse(labels: &[String]) -> Result<Vec<String>, ApiError> {
+    if labels.is_empty() || labels.iter().any(|label| label.is_empty() || label.len() > LENGTH) {
+        let text = format!(
+            "1 validation error detected: Value '[{}]' at 'labels' failed to satisfy constraint: Member must satisfy \
+             constraint: [Member must have length less than or equal to {LENGTH}, Member must have length greater than or \
+             equal to 1]",
+            labels.join(", ")
+        );
+        return Err(validation(text));
+    }
+    let is_first = |(at, label): &(usize, &String)| !labels[..*at].contains(label);
+    Ok(labels.iter().enumerate().filter(is_first).map(|(_, label)| label.clone()).collect())
+}
+
+fn is_label(text: &str) -> bool {
+    let lower = text.to_ascii_lowercase();
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
+        && !text.starts_with(|first: char| first.is_ascii_digit())
+        && !["aws", "ssm"].iter().any(|reserved| lower.starts_with(reserved))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_is_a_word_that_is_no_number_and_not_of_aws() {
+        for label in ["prod", "Prod.2", "_x", "a-b"] {
+            assert!(is_label(label), "{label}");
+        }
+        for label in ["1prod", "a/b", "a:b", "awsx", "SSMy", "with space", "ä"] {
+            assert!(!is_label(label), "{label}");
+        }
+    }
+
+    #[test]
+    fn what_is_named_twice_counts_once() {
+        let parsed = parse(&["a", "b", "a"].map(str::to_owned)).unwrap();
+        assert_eq!(parsed, ["a", "b"]);
+        assert!(parse(&[]).is_err() && parse(&["x".repeat(LENGTH + 1)]).is_err());
+    }
+}

@@ -1,0 +1,20 @@
+//! Read-only queries on the state of Systems Manager.
+
+use std::sync::Arc;
+
+use crate::ssm::parameter::Parameter;
+use crate::state::State;
+
+// === impl State ===
+
+impl State {
+    /// A parameter by its name.
+    pub fn parameter(&self, name: &str) -> Option<&Arc<Parameter>> {
+        self.parameters.get(name)
+    }
+
+    /// Every parameter, by name.
+    pub fn parameters(&self) -> impl Iterator<Item = &Arc<Parameter>> {
+        self.parameters.values()
+    }
+}

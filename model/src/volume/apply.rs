@@ -1,0 +1,235 @@
+//! Binding persistent volumes to instances, and the steps of their operations.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, UNCHANGED, gone};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::core::error::ApiError;
+use crate::core::id::{ClusterName, InstanceId, Revision, ServiceKey};
+use crate::ecs::apply::task;
+use crate::ecs::command::StopTasks;
+use crate::ecs::task::{StopCode, Task};
+use crate::volume::limits::VOLUME_COPY_ATTEMPTS;
+use crate::volume::{
+    Action, Attachment, Command, Kind, Operation, Phase, Progress, Source, Step, Volume, view,
+};
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    let Command { cluster, names, action } = command;
+    let mut volumes = Vec::new();
+    for name in names {
+        let volume = match (context.state.volume(cluster, name), action) {
+            (Some(volume), Action::Adopt { epoch, .. }) if !volume.is_older_than(*epoch) => return UNCHANGED,
+            (Some(volume), _) => volume.clone(),
+            (None, Action::Adopt { source, .. }) => unbound(context, cluster, name, source),
+            (None, _) => return Err(gone("volume", name)),
+        };
+        check(context, &volume, action)?;
+        volumes.push(volume);
+    }
+    for volume in volumes {
+        match action {
+            Action::Begin { id, kind, to, .. } => begin(context, volume, *id, *kind, *to),
+            Action::Advance(_, step) => advance(context, volume, step),
+            Action::Release(host) => release(context, volume, *host),
+            Action::Forget => remove(context, &volume),
+            Action::Adopt { host, source, epoch } => adopt(context, volume, *host, source, *epoch),
+        }
+    }
+    APPLIED
+}
+
+/// Records the volumes of a task that is being placed, and binds those that have no host.
+pub(crate) fn attach(context: &mut Context<'_>, task: &mut Task) {
+    let Some(definition) = context.state.task_definition(&task.definition) else { return };
+    let service = task.service().and_then(|key| context.state.service(&key)).cloned();
+    let mut claims = view::claims(context.state, service.as_deref(), &definition.facts);
+    claims.extend(task.scheduling.volumes.drain(..).map(|attachment| attachment.claim));
+    for claim in claims {
+        let known = context.state.volume(&task.cluster, &claim.name).cloned();
+        let mut volume = known.unwrap_or_else(|| unbound(context, &task.cluster, &claim.name, &claim.source));
+        volume.source = claim.source.clone();
+        if volume.host.is_none() {
+            (volume.host, volume.epoch) = (Some(task.instance), context.revision);
+            announce(context, &volume, &format!("is bound to container instance {}", task.instance));
+        }
+        volume.services.extend(service.iter().map(|service| service.key.name.clone()));
+        task.scheduling.volumes.push(Attachment { claim, epoch: volume.epoch, must_exist: volume.has_data });
+        put(context, volume);
+    }
+}
+
+/// Once a container of the task has started, its volumes hold data.
+pub(crate) fn note_use(context: &mut Context<'_>, task: &Task) {
+    let has_started = task.observed.started_at.is_some()
+        || task.observed.containers.iter().any(|it| it.exit_code.is_some());
+    for attachment in task.scheduling.volumes.iter().filter(|_| has_started) {
+        let volume = context.state.volume(&task.cluster, &attachment.claim.name);
+        if let Some(volume) = volume.filter(|volume| !volume.has_data && volume.epoch == attachment.epoch) {
+            put(context, Volume { has_data: true, ..volume.clone() });
+        }
+    }
+}
+
+fn check(context: &Context<'_>, volume: &Volume, action: &Action) -> Result<(), Rejection> {
+    let name = &volume.name;
+    let refuse = |message: String| Err(ApiError::client(message).into());
+    match (action, volume.active_operation()) {
+        (Action::Adopt { .. }, _) => Ok(()),
+        (Action::Advance(_, Step::Copy), Some(operation)) if operation.attempts >= VOLUME_COPY_ATTEMPTS => {
+            refuse(format!("The copy of volume {name} was interrupted {VOLUME_COPY_ATTEMPTS} times."))
+        }
+        (Action::Advance(id, step), Some(operation)) if operation.id == *id => {
+            let phase = operation.phase;
+            let is_next = match step {
+                Step::Heartbeat(_) => true,
+                Step::Copy => view::is_quiet(context.state, volume),
+                Step::Verify(_) => matches!(phase, Phase::Copying | Phase::Verified),
+                Step::Rebind => phase >= Phase::Verified,
+                Step::Finish(_) => {
+                    phase == Phase::CleaningUp || (phase > Phase::Stopping && operation.kind != Kind::Move)
+                }
+                Step::Fail(_) => phase < Phase::CleaningUp,
+            };
+            if is_next {
+                return Ok(());
+            }
+            refuse(format!(
+                "Not possible while the {} of volume {name} is {}.",
+                operation.kind.as_str(),
+                phase.as_str()
+            ))
+        }
+        (Action::Advance(..), _) => {
+            refuse(format!("The operation on volume {name} was cancelled or has ended."))
+        }
+        (_, Some(operation)) => {
+            refuse(format!("A {} of volume {name} is in progress.", operation.kind.as_str()))
+        }
+        // The volume changed since the request was validated, which is then validated again.
+        (Action::Begin { from, .. }, None) if *from != volume.host => Err(gone("volume", name)),
+        (Action::Begin { kind: Kind::Delete, .. }, None) if !view::is_quiet(context.state, volume) => {
+            Err(gone("volume", name))
+        }
+        (Action::Forget, None) if volume.host.is_some() => Err(gone("volume", name)),
+        (Action::Begin { .. } | Action::Release(_) | Action::Forget, None) => Ok(()),
+    }
+}
+
+fn begin(context: &mut Context<'_>, mut volume: Volume, id: u64, kind: Kind, to: InstanceId) {
+    stop_users(context, &volume, format!("Stopped for a {} of volume {}.", kind.as_str(), volume.name));
+    volume.operation = Some(Operation {
+        id,
+        kind,
+        from: volume.host,
+        to,
+        epoch: context.revision,
+        phase: Phase::Stopping,
+        attempts: 0,
+        progress: Progress::default(),
+        checksum: String::new(),
+        message: String::new(),
+        updated_at: context.now,
+    });
+    announce(context, &volume, &format!("{} started", kind.as_str()));
+    put(context, volume);
+}
+
+fn advance(context: &mut Context<'_>, mut volume: Volume, step: &Step) {
+    let Some(mut operation) = volume.operation.take() else { return };
+    let kind = operation.kind.as_str();
+    operation.updated_at = context.now;
+    match step {
+        Step::Heartbeat(progress) => operation.progress = *progress,
+        Step::Copy => {
+            operation.phase = operation.phase.max(Phase::Copying);
+            operation.attempts += 1;
+        }
+        Step::Verify(checksum) => (operation.phase, operation.checksum) = (Phase::Verified, checksum.clone()),
+        Step::Rebind => {
+            operation.phase = Phase::CleaningUp;
+            (volume.host, volume.is_host_chosen) = (Some(operation.to), true);
+            volume.has_data |= !operation.checksum.is_empty();
+            announce(context, &volume, &format!("is bound to container instance {}", operation.to));
+        }
+        Step::Finish(_) if operation.kind == Kind::Delete => return remove(context, &volume),
+        Step::Finish(warning) => {
+            (operation.phase, operation.message) = (Phase::Succeeded, warning.clone());
+            announce(context, &volume, format!("{kind} succeeded. {warning}").trim_end());
+        }
+        Step::Fail(reason) => {
+            (operation.phase, operation.message) = (Phase::Failed, reason.clone());
+            announce(context, &volume, &format!("{kind} failed: {reason}"));
+        }
+    }
+    if operation.phase >= Phase::Succeeded {
+        // This outdates every copy that the operation made and no task has used.
+        volume.epoch = context.revision;
+    }
+    put(context, Volume { operation: Some(operation), ..volume });
+}
+
+fn release(context: &mut Context<'_>, volume: Volume, host: Option<InstanceId>) {
+    stop_users(context, &volume, format!("Volume {} was released.", volume.name));
+    let volume = Volume { host, epoch: context.revision, has_data: false, is_host_chosen: true, ..volume };
+    let to = host.map(|host| format!(" to container instance {host}")).unwrap_or_default();
+    announce(context, &volume, &format!("was released{to}"));
+    put(context, volume);
+}
+
+fn adopt(context: &mut Context<'_>, volume: Volume, host: InstanceId, source: &Source, epoch: Revision) {
+    stop_users(context, &volume, format!("A newer copy of volume {} was found.", volume.name));
+    let volume =
+        Volume { host: Some(host), source: source.clone(), epoch, has_data: true, operation: None, ..volume };
+    announce(context, &volume, &format!("is bound to container instance {host}, which has the newest copy"));
+    put(context, volume);
+}
+
+fn stop_users(context: &mut Context<'_>, volume: &Volume, reason: String) {
+    let tasks = view::users(context.state, volume).map(|(task, _)| task.id).collect();
+    // Only the stop of a service's planner can be rejected.
+    let _ = task::stop(context, &StopTasks { service: None, tasks, code: StopCode::UserInitiated, reason });
+}
+
+fn unbound(context: &Context<'_>, cluster: &ClusterName, name: &str, source: &Source) -> Volume {
+    Volume {
+        cluster: cluster.clone(),
+        name: name.to_owned(),
+        source: source.clone(),
+        host: None,
+        epoch: 0,
+        has_data: false,
+        is_host_chosen: false,
+        services: BTreeSet::new(),
+        created_at: context.now,
+        operation: None,
+    }
+}
+
+fn put(context: &mut Context<'_>, volume: Volume) {
+    context.state.volumes.insert((volume.cluster.clone(), volume.name.clone()), Arc::new(volume));
+}
+
+fn remove(context: &mut Context<'_>, volume: &Volume) {
+    announce(context, volume, "was deleted");
+    context.state.volumes.remove(&(volume.cluster.clone(), volume.name.clone()));
+}
+
+/// Writes an event, and wakes what may be waiting for the volume.
+fn announce(context: &mut Context<'_>, volume: &Volume, what: &str) {
+    context.note(
+        &volume.cluster,
+        None,
+        "volume",
+        volume.name.clone(),
+        format!("volume {} {what}", volume.name),
+    );
+    for name in &volume.services {
+        context.changed(Change::Service(ServiceKey { cluster: volume.cluster.clone(), name: name.clone() }));
+    }
+    if let Some(host) = volume.host {
+        context.instance_changed(host, volume.cluster.clone(), true);
+    }
+}

@@ -1,0 +1,63 @@
+//! Why a persistent volume prevents the placement of a task.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::id::{InstanceId, TaskId};
+use crate::volume::Kind;
+
+/// Why a volume keeps a task off an instance.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The volume is on this other instance.
+    Elsewhere(InstanceId),
+    /// Its host is draining.
+    HostDraining,
+    /// Its host is not connected.
+    HostLost,
+    /// An operation is in progress.
+    Busy(Kind),
+    /// This writer has not exited yet.
+    Writer(TaskId),
+    /// The volume has this source, and the task definition another.
+    OtherSource(String),
+    /// The service has been using a different copy on this instance.
+    OtherCopy(InstanceId),
+}
+
+// === impl Obstacle ===
+
+impl Obstacle {
+    /// A few words, the same for all instances.
+    pub fn summary(&self, name: &str) -> String {
+        match self {
+            Self::Elsewhere(_) => format!("volume {name} is on another instance"),
+            Self::HostDraining | Self::HostLost => format!("holds volume {name}"),
+            Self::Busy(_) | Self::Writer(_) => format!("volume {name} is busy"),
+            Self::OtherSource(_) | Self::OtherCopy(_) => format!("volume {name} has two copies"),
+        }
+    }
+
+    /// The reason, and what the user can do.
+    pub fn detail(&self, name: &str) -> String {
+        match self {
+            Self::Elsewhere(host) => format!("volume {name} is on container instance {host}"),
+            Self::HostDraining => format!(
+                "volume {name} is on a draining instance; run `berth volume move {name}`, or activate the instance"
+            ),
+            Self::HostLost => format!(
+                "volume {name} is on an instance that is not connected; if it will not return, use `berth volume restore` or \
+                 `berth volume release`"
+            ),
+            Self::Busy(kind) => format!("a {} of volume {name} is in progress", kind.as_str()),
+            Self::Writer(task) => format!("task {task} still writes to volume {name}"),
+            Self::OtherSource(source) => format!(
+                "volume {name} is stored in {source}, which the task definition does not mount; `berth volume release {name}` \
+                 accepts the new source"
+            ),
+            Self::OtherCopy(host) => format!(
+                "the service has its own copy of volume {name} on container instance {host}; choose the copy to use with \
+                 `berth volume release {name} --to INSTANCE`"
+            ),
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Choosing the instance that volumes move to. It must be able to run all of their services.
+
+use std::collections::BTreeMap;
+
+use crate::core::error::ApiError;
+use crate::core::id::{ClusterName, InstanceId};
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::placement::refusal::Reason;
+use crate::ecs::resource::Requirements;
+use crate::ecs::service::Service;
+use crate::ecs::task_definition::Facts;
+use crate::ecs::view::fit::{Conditions, Situation};
+use crate::state::State;
+use crate::volume::{CAPABILITY, view};
+
+/// Chooses targets for several moves, each counting the tasks of those before it.
+pub(super) struct Targets<'a> {
+    view: &'a State,
+    /// The instances that the volumes leave.
+    excluded: &'a [InstanceId],
+    held: BTreeMap<InstanceId, Requirements>,
+}
+
+// === impl Targets ===
+
+impl<'a> Targets<'a> {
+    pub(super) fn new(view: &'a State, excluded: &'a [InstanceId]) -> Self {
+        Self { view, excluded, held: BTreeMap::new() }
+    }
+
+    /// The wanted instance if it fits, or without one the fitting instance with the most free memory.
+    pub(super) fn choose(
+        &mut self,
+        cluster: &ClusterName,
+        names: &[String],
+        wanted: Option<InstanceId>,
+    ) -> Result<InstanceId, ApiError> {
+        let services = view::services(self.view, cluster);
+        let services = services.filter(|(_, claims)| claims.iter().any(|claim| names.contains(&claim.name)));
+        let services: Vec<&Service> = services.map(|(service, _)| service).collect();
+        let mut why = "the cluster has no other instance".to_owned();
+        let mut fitting = Vec::new();
+        for instance in self.view.instances_in(cluster) {
+            if self.excluded.contains(&instance.id) || wanted.is_some_and(|id| id != instance.id) {
+                continue;
+            }
+            match self.held_with(instance, &services) {
+                Ok(held) => fitting.push((
+                    instance.capacity.memory_mib.saturating_sub(held.memory_mib),
+                    instance.id,
+                    held,
+                )),
+                Err(reason) => why = format!("on {}, {}", instance.id, reason.detail()),
+            }
+        }
+        let best = fitting.into_iter().max_by_key(|(free_mib, id, _)| (*free_mib, *id));
+        let (_, id, held) = best.ok_or_else(|| {
+            ApiError::client(format!("No container instance can take volume {}: {why}.", names.join(", ")))
+        })?;
+        self.held.insert(id, held);
+        Ok(id)
+    }
+
+    /// What the instance would hold with the tasks of these services.
+    fn held_with(&self, instance: &ContainerInstance, services: &[&Service]) -> Result<Requirements, Reason> {
+        let mut held = self.held.get(&instance.id).unwrap_or(&instance.held).clone();
+        let mut add = |facts: &Facts, constraints| {
+            let needs = facts.requirements();
+            let situation = Situation { held: &held, ..Situation::of(self.view, instance) };
+            let reason = Conditions::new(facts, constraints).first_reason(&situation, &needs);
+            held.add(&needs);
+            reason.map_or(Ok(()), Err)
+        };
+        add(&Facts { required_attributes: vec![CAPABILITY.to_owned()], ..Facts::default() }, &[][..])?;
+        for service in services {
+            let Some(definition) = self.view.task_definition(&service.task_definition) else { continue };
+            for _ in 0..service.desired_count {
+                add(&definition.facts, &service.placement.constraints[..])?;
+            }
+        }
+        Ok(held)
+    }
+}

@@ -1,0 +1,129 @@
+//! Which tasks and services use a volume, and which volumes they use.
+
+use std::collections::BTreeSet;
+
+use super::{Claim, Kind, Source, Volume};
+use crate::core::id::{ClusterName, InstanceId};
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::Task;
+use crate::ecs::task_definition::{Facts, TaskDefinitionStatus};
+use crate::state::State;
+
+pub mod placement;
+
+// === impl State ===
+
+impl State {
+    /// A persistent volume.
+    pub fn volume(&self, cluster: &ClusterName, name: &str) -> Option<&Volume> {
+        self.volumes.get(&(cluster.clone(), name.to_owned())).map(AsRef::as_ref)
+    }
+
+    /// Every persistent volume, by cluster and name.
+    pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.values().map(AsRef::as_ref)
+    }
+
+    /// The persistent volumes of a cluster, by name.
+    pub fn volumes_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Volume> {
+        let from = self.volumes.range((cluster.clone(), String::new())..);
+        from.map(|(_, volume)| volume.as_ref()).take_while(move |volume| volume.cluster == *cluster)
+    }
+}
+
+/// The tasks that mount a volume on its host and have not been observed to stop.
+pub fn users<'a>(view: &'a State, volume: &'a Volume) -> impl Iterator<Item = (&'a Task, &'a Claim)> {
+    let tasks = volume.host.into_iter().flat_map(|host| view.tasks_on(host));
+    tasks.filter(|task| !task.is_stopped() && task.cluster == volume.cluster).filter_map(|task| {
+        let attachment = task.scheduling.volumes.iter().find(|it| it.claim.name == volume.name)?;
+        Some((task.as_ref(), &attachment.claim))
+    })
+}
+
+/// Whether the volume's operation may begin to copy. Only a restore to another instance does not wait for a lost host.
+pub fn is_quiet(view: &State, volume: &Volume) -> bool {
+    let abandons_host =
+        volume.active_operation().is_some_and(|it| it.kind == Kind::Restore && it.from != Some(it.to));
+    users(view, volume).all(|(task, _)| abandons_host && !view.is_reachable(task))
+}
+
+/// The volumes that a task with these facts uses.
+///
+/// A service keeps a volume for as long as it mounts its source, with the label or without. Otherwise a rollback to a
+/// revision from before the label would start on an empty copy.
+pub fn claims(view: &State, service: Option<&Service>, facts: &Facts) -> Vec<Claim> {
+    let mut claims = facts.volumes.clone();
+    let Some(service) = service.filter(|service| !view.volumes.is_empty() && !service.is_daemon()) else {
+        return claims;
+    };
+    let Some(definition) = view.task_definition(&service.task_definition) else { return claims };
+    for source in definition.definition.volumes.iter().filter_map(Source::of) {
+        if claims.iter().all(|claim| claim.source != source) {
+            let mut volumes = view.volumes_in(&service.key.cluster);
+            let used = volumes.find(|it| it.source == source && it.services.contains(&service.key.name));
+            claims.extend(used.and_then(|volume| Claim::of(&definition.definition, &volume.name, &source)));
+        }
+    }
+    claims
+}
+
+/// The volumes that a service's current task definition uses.
+pub fn claims_of(view: &State, service: &Service) -> Vec<Claim> {
+    let definition = view.task_definition(&service.task_definition);
+    definition.map(|definition| claims(view, Some(service), &definition.facts)).unwrap_or_default()
+}
+
+/// The active services of a cluster that use persistent volumes, with their claims.
+pub fn services<'a>(
+    view: &'a State,
+    cluster: &'a ClusterName,
+) -> impl Iterator<Item = (&'a Service, Vec<Claim>)> {
+    let active = view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active);
+    active
+        .map(|service| (service.as_ref(), claims_of(view, service)))
+        .filter(|(_, claims)| !claims.is_empty())
+}
+
+/// These volumes, and all that must share their host because some task mounts both.
+///
+/// The latest revision of each family counts too: its service may be about to be created.
+pub fn colocated(view: &State, cluster: &ClusterName, mut names: BTreeSet<String>) -> BTreeSet<String> {
+    let latest = view.families.keys().filter_map(|family| view.family(family).next_back());
+    let latest =
+        latest.filter(|it| it.status == TaskDefinitionStatus::Active).map(|it| it.facts.volumes.clone());
+    let all = latest.chain(services(view, cluster).map(|(_, claims)| claims));
+    let mut sets: Vec<Vec<Claim>> = all.filter(|claims| claims.len() > 1).collect();
+    while let Some(at) = sets.iter().position(|set| set.iter().any(|claim| names.contains(&claim.name))) {
+        names.extend(sets.swap_remove(at).into_iter().map(|claim| claim.name));
+    }
+    names
+}
+
+/// Whether a task mounts a source, as a persistent volume or not.
+pub fn mounts(view: &State, task: &Task, source: &Source) -> bool {
+    let definition = view.task_definition(&task.definition);
+    definition.is_some_and(|definition| Claim::of(&definition.definition, "", source).is_some())
+}
+
+/// Where these tasks last used the source of a claim, before it had this name.
+///
+/// Compose projects may share a source name, so the family whose name is most like the volume's comes first.
+pub fn earlier_host<'a>(
+    view: &State,
+    tasks: impl Iterator<Item = &'a Task>,
+    claim: &Claim,
+) -> Option<InstanceId> {
+    let likeness = |task: &Task| {
+        task.definition
+            .family
+            .as_str()
+            .bytes()
+            .zip(claim.name.bytes())
+            .take_while(|(one, other)| one == other)
+            .count()
+    };
+    tasks
+        .filter(|task| task.observed.started_at.is_some() && mounts(view, task, &claim.source))
+        .max_by_key(|task| (likeness(task), !task.is_stopped(), task.observed.started_at))
+        .map(|task| task.instance)
+}

@@ -1,0 +1,115 @@
+//! Where a task with persistent volumes may be placed, and why not elsewhere.
+
+use crate::core::id::{ClusterName, InstanceId};
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::state::State;
+use crate::volume::obstacle::Obstacle;
+use crate::volume::{Claim, Volume, view};
+
+/// What the volumes of a task require. It is computed once and checked against many instances.
+#[derive(Debug, Default)]
+pub struct Pins(Vec<Pin>);
+
+#[derive(Debug)]
+struct Pin {
+    name: String,
+    host: Option<InstanceId>,
+    obstacle: Option<Obstacle>,
+}
+
+// === impl Pins ===
+
+impl Pins {
+    /// The requirements of these claims, for a task of a service or a standalone one.
+    pub fn new(view: &State, cluster: &ClusterName, service: Option<&Service>, claims: &[Claim]) -> Self {
+        let pin = |claim: &Claim| {
+            let name = claim.name.clone();
+            match view.volume(cluster, &name) {
+                Some(volume) => {
+                    Pin { name, host: volume.host, obstacle: obstacle(view, volume, service, claim) }
+                }
+                None => {
+                    let of_cluster =
+                        || view::earlier_host(view, view.tasks_in(cluster).map(AsRef::as_ref), claim);
+                    let host = service.and_then(|service| own_copy(view, service, claim)).or_else(of_cluster);
+                    // Without a record there would be nothing to release, so a deregistered host must not block the task.
+                    let is_registered = |id: &InstanceId| {
+                        view.instance(*id).is_some_and(|it| it.status != InstanceStatus::Inactive)
+                    };
+                    Pin { name, host: host.filter(is_registered), obstacle: None }
+                }
+            }
+        };
+        let mut pins = Self(claims.iter().map(pin).collect());
+        if pins.is_unbound() {
+            let names =
+                view::colocated(view, cluster, claims.iter().map(|claim| claim.name.clone()).collect());
+            let mut hosts = names.iter().filter_map(|name| view.instance(view.volume(cluster, name)?.host?));
+            if let Some(host) = hosts.find(|host| host.takes_tasks()) {
+                pins.bind(host.id);
+            }
+        }
+        pins
+    }
+
+    /// Sends all further tasks to this instance if none was fixed yet. Returns whether that changed anything.
+    pub fn bind(&mut self, host: InstanceId) -> bool {
+        let is_unbound = self.is_unbound();
+        if is_unbound {
+            self.0.iter_mut().for_each(|pin| pin.host = Some(host));
+        }
+        is_unbound
+    }
+
+    /// The volumes that keep the task off this instance.
+    pub fn obstacles<'a>(
+        &'a self,
+        instance: &'a ContainerInstance,
+    ) -> impl Iterator<Item = (&'a str, Obstacle)> {
+        self.0.iter().filter_map(|pin| {
+            let obstacle = match pin.host {
+                Some(host) if host != instance.id => Obstacle::Elsewhere(host),
+                Some(_) if !instance.has_agent() => Obstacle::HostLost,
+                Some(_) if pin.obstacle.is_none() && instance.status == InstanceStatus::Draining => {
+                    Obstacle::HostDraining
+                }
+                Some(_) | None => pin.obstacle.clone()?,
+            };
+            Some((pin.name.as_str(), obstacle))
+        })
+    }
+
+    fn is_unbound(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|pin| pin.host.is_none())
+    }
+}
+
+fn obstacle(view: &State, volume: &Volume, service: Option<&Service>, claim: &Claim) -> Option<Obstacle> {
+    if let Some(operation) = volume.active_operation() {
+        return Some(Obstacle::Busy(operation.kind));
+    }
+    if volume.source != claim.source && volume.has_data {
+        return Some(Obstacle::OtherSource(volume.source.as_str().to_owned()));
+    }
+    let service = service.filter(|_| claim.is_writable)?;
+    if !volume.is_host_chosen
+        && !volume.services.contains(&service.key.name)
+        && let Some(other) = own_copy(view, service, claim).filter(|host| Some(*host) != volume.host)
+    {
+        return Some(Obstacle::OtherCopy(other));
+    }
+    let mut writers = view::users(view, volume).filter(|(_, claim)| claim.is_writable);
+    writers.find(|(task, _)| is_leaving(view, task)).map(|(task, _)| Obstacle::Writer(task.id))
+}
+
+/// Whether a task is stopping, or is about to because its service was deleted.
+fn is_leaving(view: &State, task: &Task) -> bool {
+    let service = task.service().and_then(|key| view.service(&key));
+    task.desired == DesiredStatus::Stopped || service.is_some_and(|it| it.status != ServiceStatus::Active)
+}
+
+fn own_copy(view: &State, service: &Service, claim: &Claim) -> Option<InstanceId> {
+    view::earlier_host(view, view.tasks_of(&service.key).map(AsRef::as_ref), claim)
+}
