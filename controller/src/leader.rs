@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::feed::{Ended, Event, Feed};
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
+use crate::services;
 use crate::services::acm::acme::Issuer;
 use crate::services::cloudwatch::alarm_action;
 use crate::services::ecs::webhook;
@@ -50,7 +51,7 @@ pub(crate) async fn run(
         begin();
         tracing::info!(term, controller = %consensus.id(), "an epoch begins");
         let epoch = shutdown.child();
-        let reconcilers = Reconcilers::start(&context, &epoch);
+        let reconcilers = Reconcilers::start(services::reconcilers(), &context, &epoch);
         current.send_replace(Some(reconcilers.clone()));
         let feed = consensus.feed().clone();
         let webhooks = webhook::run(feed.clone(), context.proposer.clone(), web.clone(), epoch.clone());

@@ -46,7 +46,6 @@ use channel::Channels;
 use codec::{Codec, Response};
 use fault::Fault;
 use sigv4::{Authorization, Refusal, SESSION_TOKEN};
-use target::Service;
 
 use crate::api::Api;
 use crate::api::auth::grant::Door;
@@ -55,6 +54,7 @@ use crate::api::edge::RequestId;
 use crate::api::error::{Error, IntoStatus, Unauthenticated};
 use crate::limits::{BODIES_BYTES, STRANGERS_BYTES};
 use crate::region::{Chosen, Regions};
+use crate::services::definition::AwsService;
 
 /// What the endpoint is made of.
 pub struct Endpoint {
@@ -179,12 +179,12 @@ impl Endpoint {
     }
 
     /// The region that the request is signed for. Refuses one that is not served, and another service.
-    fn region(&self, signed: &Authorization<'_>, service: &Service) -> Result<Chosen, Refusal> {
+    fn region(&self, signed: &Authorization<'_>, service: &AwsService) -> Result<Chosen, Refusal> {
         if signed.service != service.signing_name {
             let text = format!("Credential should be scoped to correct service: '{}'.", service.signing_name);
             return Err(Refusal::Invalid(text));
         }
-        if service.is_global() {
+        if service.is_global {
             return Ok(Chosen::default());
         }
         self.regions.choose(signed.region).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! The leader's reconcilers: one row each.
+//! Runs the leader's reconcilers. Each service lists its own in its definition.
 //!
 //! A round takes the newest view, asks the planner, proposes what it answers, and waits until that is applied; the
 //! next round sees it. Nothing here knows why a key was woken.
@@ -8,18 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::application_autoscaling::sample::Sample;
-use berth_model::application_autoscaling::target_tracking::PERIOD;
 use berth_model::change::Change;
 use berth_model::command::{Command, Outcome as Applied};
-use berth_model::core::id::{ClusterName, Ids, InstanceId, Region, ServiceKey};
+use berth_model::core::id::{InstanceId, Region, ServiceKey};
 use berth_model::core::time::Timestamp;
-use berth_model::ecs;
-use berth_model::ecs::container_instance::InstanceStatus;
-use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
-use berth_model::ecs::service::ServiceStatus;
+use berth_model::elbv2;
 use berth_model::plan::{Plan, Policy};
 use berth_model::state::{State, View};
-use berth_model::{application_autoscaling, cloudwatch, elbv2};
 use berth_process::entropy::Entropy;
 use berth_process::reconcile::{Handle, Outcome, Row, Status};
 use berth_process::shutdown::Shutdown;
@@ -29,34 +24,6 @@ use tokio::sync::watch;
 use crate::feed::Changes;
 use crate::proposer::{ProposeError, Proposer};
 use crate::store::metrics::OfRegion;
-
-/// How often every service is looked at although nothing woke it: a net under the wake-ups, not their replacement.
-const SERVICE_RESYNC: Duration = Duration::from_secs(30);
-
-/// How often queues are looked at although nothing woke them.
-const QUEUE_RESYNC: Duration = Duration::from_secs(30);
-
-/// How often drains are looked at although nothing woke them.
-const DRAIN_RESYNC: Duration = Duration::from_secs(30);
-
-/// How often leases are looked at.
-const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
-
-/// How often it is looked what proxies say.
-const TRAFFIC_RESYNC: Duration = Duration::from_millis(500);
-
-/// How often it is looked whether a proxy that has addresses is lost.
-const ADDRESS_RESYNC: Duration = Duration::from_millis(250);
-
-/// How often alarms are looked at. Their figures are those of whole minutes.
-const ALARM_RESYNC: Duration = Duration::from_secs(10);
-
-/// How often it is looked whether tasks of a cluster should move. Nothing wakes this: it is in no hurry, and a look at
-/// a large cluster is not free.
-const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
-
-/// How often what is over is looked at.
-const REAPER_RESYNC: Duration = Duration::from_secs(60);
 
 /// Reconcilers that evaluate users' queries over metrics on disk. They plan on a blocking thread, so that many or slow
 /// queries cannot delay Raft.
@@ -106,134 +73,66 @@ pub struct Context {
 
 /// A key, and in which region it is: a planner sees one region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct At<K> {
+pub(crate) struct At<K> {
     /// `None` is the deployment's own.
-    region: Option<Region>,
-    key: K,
+    pub(crate) region: Option<Region>,
+    pub(crate) key: K,
 }
 
 /// The one key of a reconciler that looks at everything of a region in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Everything;
+pub(crate) struct Everything;
 
-/// The reconcilers of one leader, running.
-#[derive(Clone, Debug)]
-pub struct Reconcilers {
-    services: Handle<At<ServiceKey>>,
-    queues: Handle<At<ClusterName>>,
-    instances: Handle<At<Everything>>,
-    drains: Handle<At<Everything>>,
-    traffic: Handle<At<Everything>>,
-    addresses: Handle<At<Everything>>,
-    scaling: Handle<At<ServiceKey>>,
-    alarms: Handle<At<Everything>>,
-    rebalance: Handle<At<ClusterName>>,
-    reaper: Handle<At<Everything>>,
+/// The running reconcilers of a service. Each also runs at its own interval, so wake-ups are optional.
+pub(crate) trait Group: std::fmt::Debug + Send + Sync {
+    /// The latest status of each reconciler.
+    fn statuses(&self) -> Vec<watch::Receiver<Status>>;
+
+    /// Wakes the keys that a change in this region affects.
+    fn wake(&self, _view: &State, _change: &Change) {}
+
+    /// Wakes all keys, because changes were missed.
+    fn wake_all(&self) {}
 }
+
+/// Starts the reconcilers of a service.
+pub(crate) type Start = fn(&Context, &Shutdown) -> Box<dyn Group>;
+
+/// The running reconcilers of one leader.
+#[derive(Clone, Debug)]
+pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 
 // === impl Reconcilers ===
 
 impl Reconcilers {
-    /// Starts one row for each planner in the scope of `shutdown`.
-    pub fn start(context: &Context, shutdown: &Shutdown) -> Self {
-        Self {
-            services: row("service", SERVICE_RESYNC, live_services, context, plan_service).start(shutdown),
-            queues: row("queue", QUEUE_RESYNC, queues, context, plan_queue).start(shutdown),
-            instances: row("instance", INSTANCE_RESYNC, once, context, plan_instances).start(shutdown),
-            drains: row("drain", DRAIN_RESYNC, once, context, plan_drains).start(shutdown),
-            traffic: row("traffic", TRAFFIC_RESYNC, once, context, plan_traffic).start(shutdown),
-            addresses: row("address", ADDRESS_RESYNC, once, context, plan_addresses).start(shutdown),
-            scaling: row("autoscaling", PERIOD, scaled_services, context, plan_scaling).start(shutdown),
-            alarms: row("alarm", ALARM_RESYNC, once, context, plan_alarms).start(shutdown),
-            rebalance: row("rebalance", REBALANCE_RESYNC, clusters, context, plan_rebalance).start(shutdown),
-            reaper: row("reaper", REAPER_RESYNC, once, context, plan_reaper).start(shutdown),
-        }
+    /// Starts every group in the scope of `shutdown`.
+    pub(crate) fn start(groups: impl Iterator<Item = Start>, context: &Context, shutdown: &Shutdown) -> Self {
+        Self(groups.map(|start| start(context, shutdown)).collect())
     }
 
-    /// Wakes whoever may have something to do after these changes.
+    /// Wakes the keys that these changes affect.
     pub fn wake(&self, view: &View, changes: &Changes) {
-        let (region, view) = (&changes.region, view.in_region(changes.region.as_ref()));
+        let view = view.in_region(changes.region.as_ref());
         for change in changes.changes.iter() {
-            match change {
-                Change::Service(key) | Change::Task { service: Some(key), .. } => {
-                    self.services.poke(At { region: region.clone(), key: key.clone() })
-                }
-                Change::Instance { id, cluster, offers_more: true } => {
-                    self.wake_interrupted(&view, *id);
-                    self.wake_unsettled(&view, cluster);
-                    self.wake_queue(&view, cluster);
-                }
-                Change::Task { id, service: None, .. } => {
-                    if let Some(task) = view.task(*id).filter(|task| task.scheduling.queue.is_some()) {
-                        self.wake_queue(&view, &task.cluster);
-                    }
-                }
-                Change::Instance { id, offers_more: false, .. } if is_draining(&view, *id) => {
-                    self.drains.poke(At { region: region.clone(), key: Everything })
-                }
-                Change::Alarm(_) => self.alarms.poke(At { region: region.clone(), key: Everything }),
-                Change::Instance { offers_more: false, .. }
-                | Change::Cluster(_)
-                | Change::TaskDefinition(_)
-                | Change::Manifest(_)
-                | Change::AccessKey(_)
-                | Change::SecurityGroup(_)
-                | Change::History => {}
-            }
+            self.0.iter().for_each(|group| group.wake(&view, change));
         }
     }
 
-    /// Changes were missed: everything is looked at.
+    /// Wakes all keys, because changes were missed.
     pub fn wake_all(&self) {
-        self.services.poke_all();
-        self.queues.poke_all();
-        self.instances.poke_all();
-        self.drains.poke_all();
-        self.alarms.poke_all();
-        self.rebalance.poke_all();
+        self.0.iter().for_each(|group| group.wake_all());
     }
 
-    /// What each did last.
+    /// The latest status of each reconciler.
     pub fn statuses(&self) -> Vec<watch::Receiver<Status>> {
-        vec![
-            self.services.status(),
-            self.queues.status(),
-            self.instances.status(),
-            self.drains.status(),
-            self.traffic.status(),
-            self.addresses.status(),
-            self.scaling.status(),
-            self.alarms.status(),
-            self.rebalance.status(),
-            self.reaper.status(),
-        ]
+        self.0.iter().flat_map(|group| group.statuses()).collect()
     }
+}
 
-    fn wake_queue(&self, view: &State, cluster: &ClusterName) {
-        if view.queued_in(cluster).next().is_some() {
-            self.queues.poke(At { region: view.region().cloned(), key: cluster.clone() });
-        }
-    }
-
-    /// An instance may have been interrupted, or have hours: who has tasks there that are concerned looks again.
-    fn wake_interrupted(&self, view: &State, id: InstanceId) {
-        let Some(instance) = view.instance(id) else { return };
-        if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {
-            self.drains.poke(At { region: view.region().cloned(), key: Everything });
-        }
-        for task in view.tasks_on(id).filter(|task| interruption::concerns(task, instance)) {
-            if let Some(key) = task.service() {
-                self.services.poke(At { region: view.region().cloned(), key });
-            }
-        }
-    }
-
-    /// Room appeared in a cluster: services that wait for some look again.
-    fn wake_unsettled(&self, view: &State, cluster: &ClusterName) {
-        for service in view.services_in(cluster).filter(|service| is_live(service.status) && !service.steady)
-        {
-            self.services.poke(At { region: view.region().cloned(), key: service.key.clone() });
-        }
+/// A reconciler that runs only at its interval.
+impl<K: berth_process::reconcile::Key> Group for Handle<K> {
+    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        vec![self.status()]
     }
 }
 
@@ -252,38 +151,11 @@ impl std::fmt::Display for Everything {
     }
 }
 
-fn live_services(view: &State) -> Vec<ServiceKey> {
-    view.services().filter(|service| is_live(service.status)).map(|service| service.key.clone()).collect()
-}
-
-fn scaled_services(view: &State) -> Vec<ServiceKey> {
-    view.autoscaling().targets().map(|target| target.service.clone()).collect()
-}
-
-fn clusters(view: &State) -> Vec<ClusterName> {
-    view.clusters().map(|cluster| cluster.name.clone()).collect()
-}
-
-fn queues(view: &State) -> Vec<ClusterName> {
-    view.queues().cloned().collect()
-}
-
-fn once(_: &State) -> Vec<Everything> {
+pub(crate) fn once(_: &State) -> Vec<Everything> {
     vec![Everything]
 }
 
-fn is_draining(view: &State, id: InstanceId) -> bool {
-    view.instance(id).is_some_and(|instance| instance.status == InstanceStatus::Draining)
-}
-
-fn is_live(status: ServiceStatus) -> bool {
-    match status {
-        ServiceStatus::Active | ServiceStatus::Draining => true,
-        ServiceStatus::Inactive => false,
-    }
-}
-
-fn row<K: berth_process::reconcile::Key>(
+pub(crate) fn row<K: berth_process::reconcile::Key>(
     name: &'static str,
     resync: Duration,
     keys: fn(&State) -> Vec<K>,
@@ -297,73 +169,6 @@ fn row<K: berth_process::reconcile::Key>(
     };
     let keys = move || view().every_region().flat_map(&of_region).collect();
     Row::new(name, resync, keys, move |key| round(name, context.clone(), key, plan))
-}
-
-fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
-    let mut ids = Ids::from_seed(context.entropy.u128());
-    let mut plan = ecs::plan::service::plan(view, key, now, &context.policy, &mut ids);
-    let level = (context.view)().level();
-    plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
-    plan
-}
-
-fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
-    let mut ids = Ids::from_seed(context.entropy.u128());
-    ecs::plan::queue::plan(view, cluster, now, &mut ids)
-}
-
-fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    let (silent, returned) = (context.liveness)(view);
-    let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
-    plan.commands.extend(ecs::plan::instance::returned(view, &returned, now));
-    plan
-}
-
-fn plan_drains(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    let mut drains = ecs::plan::drain::plan(view, now);
-    drains.join(ecs::plan::interruption::plan(view, now));
-    drains
-}
-
-fn plan_traffic(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    (context.sight)(view)
-        .map(|proxies| elbv2::plan::target_health::plan(view, &proxies, now))
-        .unwrap_or_default()
-}
-
-fn plan_addresses(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
-    if view.elb().addresses().next().is_none() {
-        return Plan::default();
-    }
-    (context.holders)(view).map(|proxies| elbv2::plan::address::plan(view, &proxies)).unwrap_or_default()
-}
-
-fn plan_scaling(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
-    let mut ids = Ids::from_seed(context.entropy.u128());
-    application_autoscaling::plan::plan(
-        view,
-        key,
-        (&(context.loads)(view, key, now), &(context.measured)(view)),
-        now,
-        &mut ids,
-    )
-}
-
-fn plan_alarms(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    if view.cloudwatch().alarms().next().is_none() {
-        return Plan::default();
-    }
-    let mut ids = Ids::from_seed(context.entropy.u128());
-    cloudwatch::plan::plan(view, &(context.measured)(view), now, &mut ids)
-}
-
-fn plan_rebalance(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
-    let mut ids = Ids::from_seed(context.entropy.u128());
-    ecs::plan::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
-}
-
-fn plan_reaper(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    ecs::plan::reaper::plan(view, now, &context.policy)
 }
 
 /// One round of one key.

@@ -1,10 +1,17 @@
 //! The services of the API, one module each.
 
+use tonic::service::Routes;
+
+use self::definition::{AwsService, Definition};
+use crate::api::{self, Api};
+use crate::reconcile::Start;
+
 pub mod acm;
 mod admin;
 mod application_autoscaling;
 pub mod cloudwatch;
 mod codedeploy;
+pub mod definition;
 mod ec2;
 pub mod ecr;
 pub(crate) mod ecs;
@@ -18,6 +25,55 @@ mod ssm;
 mod sts;
 mod task_endpoint;
 pub(crate) mod volume;
+
+/// Every service. `ListReconcilers` returns their reconcilers in this order.
+pub(crate) static ALL: &[&Definition] = &[
+    &ecs::definition::SERVICE,
+    &elbv2::definition::SERVICE,
+    &application_autoscaling::definition::SERVICE,
+    &cloudwatch::definition::SERVICE,
+    &scheduling::definition::SERVICE,
+    &admin::definition::SERVICE,
+    &acm::definition::SERVICE,
+    &codedeploy::definition::SERVICE,
+    &ec2::definition::SERVICE,
+    &ecr::definition::SERVICE,
+    &iam::definition::SERVICE,
+    &logs::definition::SERVICE,
+    &secretsmanager::definition::SERVICE,
+    &servicediscovery::definition::SERVICE,
+    &ssm::definition::SERVICE,
+    &sts::definition::SERVICE,
+    &task_endpoint::definition::SERVICE,
+    &volume::definition::SERVICE,
+];
+
+/// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.
+pub fn routes(api: &Api, others: Routes) -> Result<Routes, api::Error> {
+    let routes = ALL.iter().fold(others, |routes, service| (service.routes)(routes, api.handlers()));
+    api.routes(routes, is_throttled)
+}
+
+/// The service with this protobuf package.
+pub(crate) fn of_package(package: &str) -> Option<&'static Definition> {
+    ALL.iter().copied().find(|service| service.package == package)
+}
+
+/// The services that AWS clients can call.
+pub(crate) fn aws() -> impl Iterator<Item = &'static AwsService> {
+    ALL.iter().filter_map(|service| service.aws.as_ref())
+}
+
+/// The reconcilers of all services.
+pub(crate) fn reconcilers() -> impl Iterator<Item = Start> {
+    ALL.iter().flat_map(|service| service.reconcilers).copied()
+}
+
+/// Whether a path, `/package.Service/Method`, belongs to a throttled service.
+fn is_throttled(path: &str) -> bool {
+    let has_path = |package| path.strip_prefix('/')?.strip_prefix(package)?.strip_prefix('.');
+    ALL.iter().any(|service| service.is_throttled && has_path(service.package).is_some())
+}
 
 #[cfg(test)]
 mod tests;

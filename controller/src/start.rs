@@ -39,12 +39,11 @@ use crate::services::cloudwatch::collect;
 use crate::services::volume;
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
-use crate::store;
 use crate::store::logs::{self, Disk, Quorum};
 use crate::store::metrics::MetricStore;
 use crate::traffic::{Heard, Proxies, heartbeat};
 use crate::wiring::{self, LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
-use crate::{backup, leader, metrics};
+use crate::{backup, leader, metrics, services, store};
 
 mod bootstrap;
 mod serve;
@@ -330,7 +329,7 @@ impl Assembled {
         let others = Routes::new(PeerService::server(consensus.clone(), Arc::new(door)))
             .add_service(AgentsServer::new(sessions.clone()))
             .add_service(ProxiesServer::new(proxies.clone()));
-        let routes = api.routes(others)?;
+        let routes = services::routes(&api, others)?;
         let transport = if config.aws_tls { Transport::Tls } else { Transport::Plain };
         let aws = Endpoint::new(
             &api,
@@ -388,7 +387,7 @@ impl Assembled {
             heard,
             context,
             web,
-            volumes: api.volume_worker(),
+            volumes: services::volume::Worker::new(api.handlers()),
             current,
             usage: api.usage(),
             metrics,

@@ -33,7 +33,11 @@ pub(crate) struct Edge {
 }
 
 /// The layer.
-pub(crate) async fn edge(State(edge): State<Edge>, mut request: Request, next: Next) -> Response {
+pub(crate) async fn edge(
+    State((edge, is_throttled)): State<(Edge, IsThrottled)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let (began, in_flight) = (Instant::now(), edge.metrics.begin());
     let id = request.extensions().get::<RequestId>().cloned();
     let id = id.unwrap_or_else(|| RequestId::new(edge.entropy.u128()));
@@ -41,7 +45,7 @@ pub(crate) async fn edge(State(edge): State<Edge>, mut request: Request, next: N
     let path = request.uri().path().to_owned();
     let mut response = next.run(request).await;
     drop(in_flight);
-    if is_of_clients(&path) {
+    if is_throttled(&path) {
         give_reason(response.headers_mut());
     }
     let code = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
@@ -52,26 +56,8 @@ pub(crate) async fn edge(State(edge): State<Edge>, mut request: Request, next: N
     response
 }
 
-/// What clients call.
-const PACKAGES: [&str; 12] = [
-    "/berth.ecs.v1.",
-    "/berth.sts.v1.",
-    "/berth.ec2.v1.",
-    "/berth.iam.v1.",
-    "/berth.ecr.v1.",
-    "/berth.autoscaling.v1.",
-    "/berth.codedeploy.v1.",
-    "/berth.ssm.v1.",
-    "/berth.secretsmanager.v1.",
-    "/berth.logs.v1.",
-    "/berth.admin.v1.",
-    "/berth.volume.v1.",
-];
-
-/// Whether clients call it, rather than agents or other controllers.
-pub(crate) fn is_of_clients(path: &str) -> bool {
-    PACKAGES.iter().any(|package| path.starts_with(package))
-}
+/// Whether the limits for clients apply to a request path.
+pub(crate) type IsThrottled = fn(&str) -> bool;
 
 /// Gives an error that the gRPC library made by itself the reason that it lacks.
 fn give_reason(headers: &mut HeaderMap) {

@@ -8,7 +8,7 @@ use axum::response::Response;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use super::edge::is_of_clients;
+use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{CONCURRENT_CALLS, OPEN_STREAMS};
 
@@ -40,8 +40,12 @@ impl Load {
 
 /// The layer that bounds clients' calls; agents and controllers are bounded by their number. A call counts until its
 /// answer begins.
-pub(crate) async fn bound(State(load): State<Load>, request: Request, next: Next) -> Response {
-    if !is_of_clients(request.uri().path()) {
+pub(crate) async fn bound(
+    State((load, is_throttled)): State<(Load, IsThrottled)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !is_throttled(request.uri().path()) {
         return next.run(request).await;
     }
     match load.calls.try_acquire() {

@@ -16,7 +16,7 @@ use berth_process::clock::Clock;
 use parking_lot::Mutex;
 
 use super::auth::Principal;
-use super::edge::is_of_clients;
+use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{KEY_BURST_SECONDS, KEY_USE_RESOLUTION};
 
@@ -77,11 +77,15 @@ impl Usage {
 }
 
 /// The layer that bounds the calls of each key. Agents and controllers are bounded by their number.
-pub(crate) async fn limit(State(usage): State<Usage>, request: Request, next: Next) -> Response {
+pub(crate) async fn limit(
+    State((usage, is_throttled)): State<(Usage, IsThrottled)>,
+    request: Request,
+    next: Next,
+) -> Response {
     let caller = request.extensions().get::<Principal>();
     // Those who have no key share what one has.
     let caller = Some(caller.map_or_else(|| STRANGERS.into(), |caller| Arc::clone(&caller.access_key_id)));
-    match caller.filter(|_| is_of_clients(request.uri().path())) {
+    match caller.filter(|_| is_throttled(request.uri().path())) {
         Some(key) if !usage.call(&key) => error::key_throttled().into_http(),
         _ => next.run(request).await,
     }

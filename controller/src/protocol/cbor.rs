@@ -8,8 +8,9 @@ use super::codec::Response;
 use super::fault::Fault;
 use super::json::{self, Mistake};
 use super::schema::{Index, Many, Member, Schema, Shape};
-use super::target::{self, Service};
+use super::target;
 use crate::document::Size;
+use crate::services::definition::AwsService;
 
 /// The content type.
 pub(super) const KIND: &str = "application/cbor";
@@ -22,7 +23,7 @@ const TIME: u64 = 1;
 const DEPTH: usize = 64;
 
 /// The service and the name of the operation in a path.
-pub(super) fn operation(path: &str) -> Option<(&'static Service, String)> {
+pub(super) fn operation(path: &str) -> Option<(&'static AwsService, String)> {
     let (service, operation) = path.strip_prefix("/service/")?.split_once("/operation/")?;
     let (service, _) = target::of_target(&format!("{service}."))?;
     Some((service, operation.to_owned()))

@@ -11,9 +11,11 @@ use super::fault::Fault;
 use super::json::Times;
 use super::query::Dialect;
 use super::schema::Schema;
-use super::target::{self, Operation, Service};
+use super::target::{self, Operation};
 use super::{cbor, event_stream, json, query};
 use crate::api::edge::RequestId;
+use crate::services;
+use crate::services::definition::AwsService;
 
 /// A protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +65,7 @@ impl Codec {
         self,
         request: &Parts,
         body: &[u8],
-    ) -> Option<(&'static Service, &'static Operation)> {
+    ) -> Option<(&'static AwsService, &'static Operation)> {
         let (service, name) = match self {
             Self::Json => {
                 let target = request.headers.get(TARGET)?.to_str().ok()?;
@@ -106,7 +108,7 @@ impl Codec {
     /// An answer.
     pub(super) fn answer(
         self,
-        service: &Service,
+        service: &AwsService,
         operation: &Operation,
         message: &[u8],
         id: &RequestId,
@@ -178,7 +180,7 @@ fn headed(status: StatusCode, kind: HeaderValue, body: Body, id: &RequestId) -> 
 /// Built when the process starts, so that the first call is as fast as the others.
 pub(super) fn warm_up() {
     let _ = Schema::get();
-    for service in &target::SERVICES {
+    for service in services::aws() {
         let _ = service.operations().count();
     }
 }

@@ -2,7 +2,8 @@
 //! them goes by the name that every operation has. Source: the API model of 2014-11-13.
 
 use super::fault::Fault;
-use super::target::{Operation, Service};
+use super::target::Operation;
+use crate::services::definition::AwsService;
 
 /// Every operation declares it.
 const GENERAL: &str = "ClientException";
@@ -98,7 +99,7 @@ const WITH_RESOURCE: [&str; 7] = [
 ];
 
 /// The same fault by a name that clients know for the operation.
-pub(super) fn known(service: &Service, operation: &Operation, fault: Fault) -> Fault {
+pub(super) fn known(service: &AwsService, operation: &Operation, fault: Fault) -> Fault {
     if service.signing_name != "ecs" || is_declared(&operation.name, &fault.name) {
         return fault;
     }

@@ -7,9 +7,10 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::json::Mistake;
 use super::schema::{Index, Many, Schema, Shape};
-use super::target::{self, Operation, Service};
+use super::target::{self, Operation};
 use super::{form, json};
 use crate::api::edge::RequestId;
+use crate::services::definition::AwsService;
 
 /// How answers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +79,7 @@ pub(super) fn renamed(fault: &Fault) -> Option<String> {
 }
 
 /// The service and the name of the operation in a form.
-pub(super) fn operation(form: &[u8]) -> Option<(&'static Service, String)> {
+pub(super) fn operation(form: &[u8]) -> Option<(&'static AwsService, String)> {
     let named = |wanted: &str| parse(form).find(|(name, _)| name == wanted).map(|(_, value)| value);
     Some((target::of_version(&named("Version")?)?, named("Action")?.into_owned()))
 }
@@ -106,7 +107,7 @@ pub(super) fn read(operation: &Operation, form: &[u8]) -> Result<Vec<u8>, Mistak
 /// The answer whose members are those of a JSON document.
 pub(super) fn answer(
     dialect: Dialect,
-    service: &Service,
+    service: &AwsService,
     operation: &Operation,
     document: &[u8],
     id: &RequestId,

@@ -13,7 +13,7 @@ use prost_reflect::{
     DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
 };
 
-use super::target::SERVICES;
+use crate::services;
 
 /// The messages of every package that an AWS client can reach.
 #[derive(Debug)]
@@ -84,9 +84,6 @@ pub(super) struct Spellings {
     in_any_case: bool,
 }
 
-/// What the console can ask for beside the packages that are served to AWS clients, and what answers are made of.
-const OWN_PACKAGES: [&str; 4] = ["berth.admin.v1", "berth.volume.v1", "berth.scheduler.v1", "berth.agent.v1"];
-
 /// Members of Berth's own have numbers from here on; AWS does not know them.
 pub(super) const OWN_MEMBERS: u32 = 1_000;
 
@@ -126,7 +123,7 @@ impl Schema {
     fn build(extent: Extent, first: Index) -> Self {
         let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
         let is_known = |package: &str| {
-            is_served(package) || (extent == Extent::Whole && OWN_PACKAGES.contains(&package))
+            is_served(package) || (extent == Extent::Whole && services::of_package(package).is_some())
         };
         let known = |message: &MessageDescriptor| {
             is_known(message.parent_file().package_name()) && !message.is_map_entry()
@@ -141,7 +138,7 @@ impl Schema {
 }
 
 fn is_served(package: &str) -> bool {
-    SERVICES.iter().any(|service| service.package == package)
+    services::of_package(package).is_some_and(|service| service.aws.is_some())
 }
 
 // === impl Message ===

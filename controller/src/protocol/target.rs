@@ -7,21 +7,8 @@ use berth_proto::DESCRIPTOR_SET;
 use prost_reflect::DescriptorPool;
 
 use super::schema::{Index, Schema};
-
-/// A service of AWS that is served.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Service {
-    /// The package of the schema.
-    pub package: &'static str,
-    /// What stands in the scope of a signature.
-    pub signing_name: &'static str,
-    /// What stands before the operation in `X-Amz-Target`; empty when the service speaks another protocol.
-    pub target_prefix: &'static str,
-    /// The `Version` of requests in the query protocol; empty when the service speaks another protocol.
-    pub query_version: &'static str,
-    /// Whether a member that it does not know is refused in the query protocol, and not passed over.
-    pub is_strict: bool,
-}
+use crate::services;
+use crate::services::definition::AwsService;
 
 /// An operation.
 #[derive(Debug)]
@@ -36,144 +23,37 @@ pub struct Operation {
     pub output: Index,
     /// Its answer goes on: what is above is one of its events.
     pub is_stream: bool,
-    /// See [`Service::is_strict`].
+    /// See [`AwsService::is_strict`].
     pub is_strict: bool,
 }
-
-/// All services that are served.
-pub const SERVICES: [Service; 14] = [
-    Service {
-        package: "berth.ecs.v1",
-        signing_name: "ecs",
-        target_prefix: "AmazonEC2ContainerServiceV20141113",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.sts.v1",
-        signing_name: "sts",
-        target_prefix: "",
-        query_version: "2011-06-15",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.ec2.v1",
-        signing_name: "ec2",
-        target_prefix: "",
-        query_version: "2016-11-15",
-        is_strict: true,
-    },
-    Service {
-        package: "berth.acm.v1",
-        signing_name: "acm",
-        target_prefix: "CertificateManager",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.discovery.v1",
-        signing_name: "servicediscovery",
-        target_prefix: "Route53AutoNaming_v20170314",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.elb.v2",
-        signing_name: "elasticloadbalancing",
-        target_prefix: "",
-        query_version: "2015-12-01",
-        is_strict: true,
-    },
-    Service {
-        package: "berth.iam.v1",
-        signing_name: "iam",
-        target_prefix: "",
-        query_version: "2010-05-08",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.ecr.v1",
-        signing_name: "ecr",
-        target_prefix: "AmazonEC2ContainerRegistry_V20150921",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.autoscaling.v1",
-        signing_name: "application-autoscaling",
-        target_prefix: "AnyScaleFrontendService",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.codedeploy.v1",
-        signing_name: "codedeploy",
-        target_prefix: "CodeDeploy_20141006",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.cloudwatch.v1",
-        signing_name: "monitoring",
-        target_prefix: "GraniteServiceVersion20100801",
-        query_version: "2010-08-01",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.ssm.v1",
-        signing_name: "ssm",
-        target_prefix: "AmazonSSM",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.secretsmanager.v1",
-        signing_name: "secretsmanager",
-        target_prefix: "secretsmanager",
-        query_version: "",
-        is_strict: false,
-    },
-    Service {
-        package: "berth.logs.v1",
-        signing_name: "logs",
-        target_prefix: "Logs_20140328",
-        query_version: "",
-        is_strict: false,
-    },
-];
 
 static OPERATIONS: LazyLock<BTreeMap<(&'static str, String), Operation>> = LazyLock::new(operations);
 
 /// The service of an `X-Amz-Target` and the operation's name in it.
-pub fn of_target(target: &str) -> Option<(&'static Service, &str)> {
+pub fn of_target(target: &str) -> Option<(&'static AwsService, &str)> {
     let (prefix, operation) = target.split_once('.')?;
-    let mut spoken = SERVICES.iter().filter(|service| !service.target_prefix.is_empty());
+    let mut spoken = services::aws().filter(|service| !service.target_prefix.is_empty());
     let service = spoken.find(|service| service.target_prefix == prefix)?;
     Some((service, operation))
 }
 
 /// The service of a request in the query protocol.
-pub fn of_version(version: &str) -> Option<&'static Service> {
-    SERVICES.iter().find(|service| !version.is_empty() && service.query_version == version)
+pub fn of_version(version: &str) -> Option<&'static AwsService> {
+    services::aws().find(|service| !version.is_empty() && service.query_version == version)
 }
 
-// === impl Service ===
+// === impl AwsService ===
 
-impl Service {
+impl AwsService {
     /// The operation of this name.
     pub fn operation(&self, name: &str) -> Option<&'static Operation> {
-        OPERATIONS.get(&(self.package, name.to_owned()))
-    }
-
-    /// Whether it is in no region: whatever region its requests are signed for, they mean the same.
-    pub fn is_global(&self) -> bool {
-        self.signing_name == "iam"
+        OPERATIONS.get(&(self.signing_name, name.to_owned()))
     }
 
     /// All its operations, by name.
     pub fn operations(&self) -> impl Iterator<Item = &'static Operation> {
-        let package = self.package;
-        OPERATIONS.iter().filter(move |((of, _), _)| *of == package).map(|(_, operation)| operation)
+        let name = self.signing_name;
+        OPERATIONS.iter().filter(move |((of, _), _)| *of == name).map(|(_, operation)| operation)
     }
 }
 
@@ -181,7 +61,9 @@ fn operations() -> BTreeMap<(&'static str, String), Operation> {
     let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
     let mut operations = BTreeMap::new();
     for service in pool.services() {
-        let Some(served) = SERVICES.iter().find(|served| served.package == service.package_name()) else {
+        let Some(served) =
+            services::of_package(service.package_name()).and_then(|served| served.aws.as_ref())
+        else {
             continue;
         };
         for method in service.methods() {
@@ -196,7 +78,7 @@ fn operations() -> BTreeMap<(&'static str, String), Operation> {
                 is_stream: method.is_server_streaming(),
                 is_strict: served.is_strict,
             };
-            operations.insert((served.package, method.name().to_owned()), operation);
+            operations.insert((served.signing_name, method.name().to_owned()), operation);
         }
     }
     operations

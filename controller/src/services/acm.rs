@@ -11,6 +11,7 @@ use crate::api::error::IntoStatus as _;
 use crate::api::handlers::{Answer, Handlers};
 
 pub mod acme;
+pub(super) mod definition;
 pub(crate) mod read;
 
 impl Certificates for Handlers {

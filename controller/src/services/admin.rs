@@ -16,10 +16,12 @@ use crate::backup;
 use crate::region::Chosen;
 
 mod conduit;
+pub(super) mod definition;
 mod events;
 mod keys;
 mod load;
 mod logs;
+mod reconcile;
 mod security_groups;
 mod usage;
 

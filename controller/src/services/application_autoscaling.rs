@@ -9,6 +9,9 @@ use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
 
+pub(super) mod definition;
+mod reconcile;
+
 impl ScalableTargets for Handlers {
     async fn register_scalable_target(
         &self,

@@ -20,6 +20,8 @@ use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
 pub(crate) mod alarm_action;
 pub mod collect;
+pub(super) mod definition;
+mod reconcile;
 
 // === impl Handlers ===
 

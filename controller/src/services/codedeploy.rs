@@ -12,6 +12,8 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::document;
 use crate::limits::APP_SPEC_BYTES;
 
+pub(super) mod definition;
+
 impl DeploymentGroups for Handlers {
     async fn create_application(
         &self,

@@ -10,7 +10,9 @@ use tonic::Request;
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
 
+pub(super) mod definition;
 mod listener;
+mod reconcile;
 mod rule;
 mod tag;
 mod target_group;

@@ -12,6 +12,8 @@ use tonic::Request;
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
 
+pub(super) mod definition;
+
 /// Roles in one answer, unless less is asked for. Source: IAM API, `ListRoles.MaxItems`.
 const PAGE: i32 = 100;
 const MOST: i32 = 1_000;

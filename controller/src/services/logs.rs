@@ -12,6 +12,7 @@ use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
 
+pub(super) mod definition;
 mod event;
 mod tail;
 

@@ -14,6 +14,8 @@ use crate::api::handlers::{Answer, Handlers, InCluster as _, note_cluster};
 use crate::region::Chosen;
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
+pub(super) mod definition;
+mod reconcile;
 mod render;
 
 impl Scheduler for Handlers {

@@ -16,6 +16,8 @@ use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Answer, Handlers, Shared};
 use crate::region::Chosen;
 
+pub(super) mod definition;
+
 const GONE: Error = Error::Vanished("the secret");
 
 impl Secrets for Handlers {

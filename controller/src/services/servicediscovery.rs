@@ -8,6 +8,7 @@ use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
 
+pub(super) mod definition;
 mod instance;
 mod name;
 

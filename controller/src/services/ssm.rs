@@ -1,4 +1,5 @@
 //! Systems Manager: the handlers for parameters and sessions.
 
+pub(super) mod definition;
 mod parameter;
 mod session;

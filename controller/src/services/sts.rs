@@ -16,6 +16,8 @@ use crate::api::auth::{Assumed, Principal};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Answer, Handlers, Shared};
 
+pub(super) mod definition;
+
 /// Source: STS API, `GetSessionToken.DurationSeconds`.
 const SECONDS: std::ops::RangeInclusive<i32> = 900..=129_600;
 const DEFAULT_SECONDS: i32 = 43_200;

@@ -23,6 +23,7 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
 use crate::services::ecs::render;
 
+pub(super) mod definition;
 mod log;
 mod secrets;
 

@@ -22,6 +22,7 @@ use crate::api::handlers::{Answer, Handlers, InCluster};
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 
 mod access;
+pub(super) mod definition;
 mod operation;
 mod render;
 mod worker;
@@ -29,26 +30,6 @@ mod worker;
 pub(crate) use worker::Worker;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;
-
-macro_rules! in_cluster {
-    ($($request:ident),+) => {
-        $(impl InCluster for pb::$request {
-            fn cluster(&self) -> Option<&str> {
-                Some(&self.cluster)
-            }
-        })+
-    };
-}
-
-in_cluster!(
-    DescribeVolumesRequest,
-    MoveVolumeRequest,
-    ReleaseVolumeRequest,
-    DeleteVolumeRequest,
-    CancelVolumeOperationRequest,
-    BackupVolumeRequest,
-    RestoreVolumeRequest
-);
 
 impl Volumes for Handlers {
     type BackupVolumeStream = Stream<pb::ArchiveChunk>;

@@ -40,6 +40,7 @@ use super::coverage::Kind;
 use crate::api::auth::SealingKey;
 use crate::api::{Api, Consensus, MetricSource, Parts};
 use crate::region::Regions;
+use crate::services;
 use crate::store::metrics::{MetricStore, OfRegion};
 
 /// When tests begin.
@@ -132,7 +133,7 @@ impl Controller {
         };
         let mut registry = Registry::default();
         let api = Api::new(parts, &identity, &mut registry).expect("an API");
-        let channel = serve(api.routes(Routes::default()).expect("routes"), &shutdown);
+        let channel = serve(services::routes(&api, Routes::default()).expect("routes"), &shutdown);
         Self { consensus, identity, clock, hand, api, logged, registry, channel, shutdown }
     }
 

@@ -15,8 +15,9 @@ use tonic_types::StatusExt;
 use super::controller::{Controller, code_and_retry, exception, refusal};
 use super::fixture::{small_definition, web_container};
 use crate::api::auth::Principal;
-use crate::api::edge::RequestId;
+use crate::api::edge::{IsThrottled, RequestId};
 use crate::api::{ProposeError, load, trace};
+use crate::services;
 
 #[tokio::test]
 async fn every_answer_has_an_id_of_its_own() {
@@ -110,7 +111,7 @@ async fn a_majority_is_asked_only_where_the_log_does_not_tell() {
 #[tokio::test]
 async fn a_call_in_process_brings_its_principal() {
     let controller = Controller::start().await;
-    let routes = controller.api.routes(Routes::default()).unwrap();
+    let routes = services::routes(&controller.api, Routes::default()).unwrap();
     let mut client = ClustersClient::new(routes);
     let mut request = Request::new(pb::CreateClusterRequest {
         cluster_name: Some("new".into()),
@@ -134,7 +135,7 @@ async fn calls_and_streams_beyond_the_bound_are_throttled() {
     drop(held);
     drop(load.open_stream().unwrap());
 
-    let none = load::Load::bounded(0, 0);
+    let none: (_, IsThrottled) = (load::Load::bounded(0, 0), services::is_throttled);
     let router = axum::Router::new()
         .fallback(|| async { "answered" })
         .layer(axum::middleware::from_fn_with_state(none, load::bound));

@@ -96,7 +96,7 @@ cases!(
         assert_eq!(held.arn(controller.view().scope()), "arn:aws:sts::000000000000:assumed-role/deploy/ci");
         let mut chained = tonic::Request::new(role("deploy", "next"));
         chained.extensions_mut().insert(held);
-        let next = controller.api.handlers.assume_role(chained).await.unwrap().into_inner();
+        let next = controller.api.handlers().assume_role(chained).await.unwrap().into_inner();
         assert!(holder(&controller, &next.credentials.unwrap()).is_some(), "a role after a role");
         // Without the role there is nobody who lets him in.
         controller.consensus.apply(Command::DeleteRole("deploy".into())).unwrap();

@@ -1,0 +1,40 @@
+//! The service definition of the administration API.
+
+use berth_proto::admin::v1 as pb;
+
+use super::reconcile;
+use crate::api::scope::request_scope;
+use crate::services::definition::{Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.admin.v1",
+    aws: None,
+    is_throttled: true,
+    routes: routes![pb::admin_server::AdminServer],
+    reconcilers: &[reconcile::start_reaper],
+};
+
+request_scope! {
+    region:
+    CreateAccessKeyRequest,
+    UpdateAccessKeyRequest,
+    DeleteAccessKeyRequest,
+    CreateSecurityGroupRequest,
+    ChangeSecurityGroupRequest,
+    DescribeSecurityGroupsRequest,
+    DeleteSecurityGroupRequest,
+}
+
+request_scope! {
+    cluster(|request| Some(request.cluster.as_str()).filter(|cluster| !cluster.is_empty())):
+    DescribeNamesRequest,
+}
+
+request_scope! {
+    cluster(|request| Some(&request.cluster)):
+    ReadLogsRequest,
+    DescribeLoadRequest,
+    ReadUsageRequest,
+    RollBackServiceRequest,
+    WatchEventsRequest,
+}

@@ -1,0 +1,22 @@
+//! The reconcilers of the administration API.
+
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::shutdown::Shutdown;
+
+use crate::reconcile::{Context, Everything, Group, once, row};
+
+/// How often what is over is looked at.
+const REAPER_RESYNC: Duration = Duration::from_secs(60);
+
+pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(row("reaper", REAPER_RESYNC, once, context, plan_reaper).start(shutdown))
+}
+
+fn plan_reaper(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    ecs::plan::reaper::plan(view, now, &context.policy)
+}

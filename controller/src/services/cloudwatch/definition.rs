@@ -1,0 +1,45 @@
+//! The service definition of CloudWatch.
+
+use berth_proto::cloudwatch::v1 as pb;
+
+use super::reconcile;
+use crate::api::scope::request_scope;
+use crate::services::definition::{AwsService, Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.cloudwatch.v1",
+    aws: Some(AwsService {
+        signing_name: "monitoring",
+        target_prefix: "GraniteServiceVersion20100801",
+        query_version: "2010-08-01",
+        is_strict: false,
+        is_global: false,
+    }),
+    is_throttled: false,
+    routes: routes![pb::alarms_server::AlarmsServer, pb::metrics_server::MetricsServer],
+    reconcilers: &[reconcile::start_alarms],
+};
+
+request_scope! {
+    region:
+    PutMetricDataRequest,
+    ListMetricsRequest,
+    GetMetricDataRequest,
+    GetMetricStatisticsRequest,
+    PutMetricAlarmRequest,
+    PutCompositeAlarmRequest,
+    DescribeAlarmsRequest,
+    DescribeAlarmsForMetricRequest,
+    DescribeAlarmHistoryRequest,
+    SetAlarmStateRequest,
+    DeleteAlarmsRequest,
+    EnableAlarmActionsRequest,
+    DisableAlarmActionsRequest,
+    PutAlarmMuteRuleRequest,
+    GetAlarmMuteRuleRequest,
+    DeleteAlarmMuteRuleRequest,
+    ListAlarmMuteRulesRequest,
+    TagResourceRequest,
+    UntagResourceRequest,
+    ListTagsForResourceRequest,
+}

@@ -1,0 +1,46 @@
+//! What a service declares about itself: names, protocol, routes and reconcilers.
+
+use tonic::service::Routes;
+
+use crate::api::handlers::Handlers;
+use crate::reconcile::Start;
+
+/// One service of the API.
+pub(crate) struct Definition {
+    /// Its protobuf package.
+    pub(crate) package: &'static str,
+    /// How AWS clients address it. `None` for a service that AWS does not have.
+    pub(crate) aws: Option<AwsService>,
+    /// Whether its calls count against the concurrency limit and the rate limit of their access key.
+    pub(crate) is_throttled: bool,
+    /// Adds its gRPC servers to the routes.
+    pub(crate) routes: fn(Routes, &Handlers) -> Routes,
+    /// What the leader runs for it.
+    pub(crate) reconcilers: &'static [Start],
+}
+
+/// The names and protocols of an AWS service, as in the metadata of botocore's model.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AwsService {
+    /// The service name in the credential scope of a signature.
+    pub signing_name: &'static str,
+    /// The prefix of `X-Amz-Target`. Empty if the service uses neither JSON nor CBOR.
+    pub target_prefix: &'static str,
+    /// The `Version` of query requests. Empty if the service does not use the query protocol.
+    pub query_version: &'static str,
+    /// Whether unknown fields of a query request are rejected instead of ignored.
+    pub is_strict: bool,
+    /// Whether the region in a signature is ignored.
+    pub is_global: bool,
+}
+
+/// Builds [`Definition::routes`] from generated gRPC server types.
+macro_rules! routes {
+    ($($($server:ident)::+),+ $(,)?) => {
+        |routes, handlers| {
+            let limit = $crate::limits::REQUEST_BYTES;
+            routes$(.add_service($($server)::+::new(handlers.clone()).max_decoding_message_size(limit)))+
+        }
+    };
+}
+pub(super) use routes;

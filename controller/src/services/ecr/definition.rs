@@ -1,0 +1,25 @@
+//! The service definition of ECR.
+
+use berth_proto::ecr::v1 as pb;
+
+use crate::api::scope::request_scope;
+use crate::services::definition::{AwsService, Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.ecr.v1",
+    aws: Some(AwsService {
+        signing_name: "ecr",
+        target_prefix: "AmazonEC2ContainerRegistry_V20150921",
+        query_version: "",
+        is_strict: false,
+        is_global: false,
+    }),
+    is_throttled: true,
+    routes: routes![pb::registries_server::RegistriesServer],
+    reconcilers: &[],
+};
+
+request_scope! {
+    region:
+    GetAuthorizationTokenRequest,
+}

@@ -1,0 +1,165 @@
+//! The reconcilers of ECS.
+
+use std::time::Duration;
+
+use berth_model::change::Change;
+use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::ecs::container_instance::InstanceStatus;
+use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
+use berth_model::ecs::service::ServiceStatus;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::reconcile::{Handle, Status};
+use berth_process::shutdown::Shutdown;
+use tokio::sync::watch;
+
+use crate::reconcile::{At, Context, Everything, Group, once, row};
+
+/// How often every service is looked at although nothing woke it: a net under the wake-ups, not their replacement.
+const SERVICE_RESYNC: Duration = Duration::from_secs(30);
+
+/// How often queues are looked at although nothing woke them.
+const QUEUE_RESYNC: Duration = Duration::from_secs(30);
+
+/// How often drains are looked at although nothing woke them.
+const DRAIN_RESYNC: Duration = Duration::from_secs(30);
+
+/// How often leases are looked at.
+const INSTANCE_RESYNC: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Ecs {
+    services: Handle<At<ServiceKey>>,
+    queues: Handle<At<ClusterName>>,
+    instances: Handle<At<Everything>>,
+    drains: Handle<At<Everything>>,
+}
+
+pub(super) fn start_all(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(Ecs {
+        services: row("service", SERVICE_RESYNC, live_services, context, plan_service).start(shutdown),
+        queues: row("queue", QUEUE_RESYNC, queues, context, plan_queue).start(shutdown),
+        instances: row("instance", INSTANCE_RESYNC, once, context, plan_instances).start(shutdown),
+        drains: row("drain", DRAIN_RESYNC, once, context, plan_drains).start(shutdown),
+    })
+}
+
+impl Group for Ecs {
+    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        vec![self.services.status(), self.queues.status(), self.instances.status(), self.drains.status()]
+    }
+
+    fn wake(&self, view: &State, change: &Change) {
+        match change {
+            Change::Service(key) | Change::Task { service: Some(key), .. } => {
+                self.services.poke(At { region: view.region().cloned(), key: key.clone() })
+            }
+            Change::Instance { id, cluster, offers_more: true } => {
+                self.wake_interrupted(view, *id);
+                self.wake_unsettled(view, cluster);
+                self.wake_queue(view, cluster);
+            }
+            Change::Task { id, service: None, .. } => {
+                if let Some(task) = view.task(*id).filter(|task| task.scheduling.queue.is_some()) {
+                    self.wake_queue(view, &task.cluster);
+                }
+            }
+            Change::Instance { id, offers_more: false, .. } if is_draining(view, *id) => {
+                self.drains.poke(At { region: view.region().cloned(), key: Everything })
+            }
+            Change::Instance { offers_more: false, .. }
+            | Change::Cluster(_)
+            | Change::TaskDefinition(_)
+            | Change::Manifest(_)
+            | Change::AccessKey(_)
+            | Change::SecurityGroup(_)
+            | Change::Alarm(_)
+            | Change::History => {}
+        }
+    }
+
+    fn wake_all(&self) {
+        self.services.poke_all();
+        self.queues.poke_all();
+        self.instances.poke_all();
+        self.drains.poke_all();
+    }
+}
+
+// === impl Ecs ===
+
+impl Ecs {
+    fn wake_queue(&self, view: &State, cluster: &ClusterName) {
+        if view.queued_in(cluster).next().is_some() {
+            self.queues.poke(At { region: view.region().cloned(), key: cluster.clone() });
+        }
+    }
+
+    /// An instance may have been interrupted, or have hours: who has tasks there that are concerned looks again.
+    fn wake_interrupted(&self, view: &State, id: InstanceId) {
+        let Some(instance) = view.instance(id) else { return };
+        if instance.has_attribute(HOURS) || instance.has_attribute(INTERRUPTED) {
+            self.drains.poke(At { region: view.region().cloned(), key: Everything });
+        }
+        for task in view.tasks_on(id).filter(|task| interruption::concerns(task, instance)) {
+            if let Some(key) = task.service() {
+                self.services.poke(At { region: view.region().cloned(), key });
+            }
+        }
+    }
+
+    /// Room appeared in a cluster: services that wait for some look again.
+    fn wake_unsettled(&self, view: &State, cluster: &ClusterName) {
+        for service in view.services_in(cluster).filter(|service| is_live(service.status) && !service.steady)
+        {
+            self.services.poke(At { region: view.region().cloned(), key: service.key.clone() });
+        }
+    }
+}
+
+fn live_services(view: &State) -> Vec<ServiceKey> {
+    view.services().filter(|service| is_live(service.status)).map(|service| service.key.clone()).collect()
+}
+
+fn queues(view: &State) -> Vec<ClusterName> {
+    view.queues().cloned().collect()
+}
+
+fn is_draining(view: &State, id: InstanceId) -> bool {
+    view.instance(id).is_some_and(|instance| instance.status == InstanceStatus::Draining)
+}
+
+fn is_live(status: ServiceStatus) -> bool {
+    match status {
+        ServiceStatus::Active | ServiceStatus::Draining => true,
+        ServiceStatus::Inactive => false,
+    }
+}
+
+fn plan_service(context: &Context, view: &State, key: &ServiceKey, now: Timestamp) -> Plan {
+    let mut ids = Ids::from_seed(context.entropy.u128());
+    let mut plan = ecs::plan::service::plan(view, key, now, &context.policy, &mut ids);
+    let level = (context.view)().level();
+    plan.commands = plan.commands.into_iter().map(|command| command.at_level(level)).collect();
+    plan
+}
+
+fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
+    let mut ids = Ids::from_seed(context.entropy.u128());
+    ecs::plan::queue::plan(view, cluster, now, &mut ids)
+}
+
+fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    let (silent, returned) = (context.liveness)(view);
+    let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
+    plan.commands.extend(ecs::plan::instance::returned(view, &returned, now));
+    plan
+}
+
+fn plan_drains(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    let mut drains = ecs::plan::drain::plan(view, now);
+    drains.join(ecs::plan::interruption::plan(view, now));
+    drains
+}

@@ -1,0 +1,38 @@
+//! The reconcilers of Elastic Load Balancing.
+
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::elbv2;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::shutdown::Shutdown;
+
+use crate::reconcile::{Context, Everything, Group, once, row};
+
+/// How often it is looked what proxies say.
+const TRAFFIC_RESYNC: Duration = Duration::from_millis(500);
+
+/// How often it is looked whether a proxy that has addresses is lost.
+const ADDRESS_RESYNC: Duration = Duration::from_millis(250);
+
+pub(super) fn start_traffic(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(row("traffic", TRAFFIC_RESYNC, once, context, plan_traffic).start(shutdown))
+}
+
+pub(super) fn start_addresses(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(row("address", ADDRESS_RESYNC, once, context, plan_addresses).start(shutdown))
+}
+
+fn plan_traffic(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    (context.sight)(view)
+        .map(|proxies| elbv2::plan::target_health::plan(view, &proxies, now))
+        .unwrap_or_default()
+}
+
+fn plan_addresses(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
+    if view.elb().addresses().next().is_none() {
+        return Plan::default();
+    }
+    (context.holders)(view).map(|proxies| elbv2::plan::address::plan(view, &proxies)).unwrap_or_default()
+}

@@ -1,0 +1,24 @@
+//! The service definition of the scheduling API.
+
+use berth_proto::scheduler::v1 as pb;
+
+use super::reconcile;
+use crate::api::scope::request_scope;
+use crate::services::definition::{Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.scheduler.v1",
+    aws: None,
+    is_throttled: false,
+    routes: routes![pb::scheduler_server::SchedulerServer],
+    reconcilers: &[reconcile::start_rebalance],
+};
+
+request_scope! {
+    cluster(|request| Some(&request.cluster)):
+    ExplainRequest,
+    DrainInstancesRequest,
+    InterruptInstancesRequest,
+    DescribeDrainsRequest,
+    RebalanceRequest,
+}

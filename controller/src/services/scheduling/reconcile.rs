@@ -1,0 +1,44 @@
+//! The reconcilers of the scheduling API.
+
+use std::time::Duration;
+
+use berth_model::core::id::{ClusterName, Ids};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::reconcile::{Handle, Status};
+use berth_process::shutdown::Shutdown;
+use tokio::sync::watch;
+
+use crate::reconcile::{At, Context, Group, row};
+
+/// How often it is looked whether tasks of a cluster should move. Nothing wakes this: it is in no hurry, and a look at
+/// a large cluster is not free.
+const REBALANCE_RESYNC: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+struct Rebalance(Handle<At<ClusterName>>);
+
+pub(super) fn start_rebalance(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(Rebalance(row("rebalance", REBALANCE_RESYNC, clusters, context, plan_rebalance).start(shutdown)))
+}
+
+impl Group for Rebalance {
+    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        vec![self.0.status()]
+    }
+
+    fn wake_all(&self) {
+        self.0.poke_all();
+    }
+}
+
+fn clusters(view: &State) -> Vec<ClusterName> {
+    view.clusters().map(|cluster| cluster.name.clone()).collect()
+}
+
+fn plan_rebalance(context: &Context, view: &State, cluster: &ClusterName, now: Timestamp) -> Plan {
+    let mut ids = Ids::from_seed(context.entropy.u128());
+    ecs::plan::rebalance::plan(view, cluster, now, &context.policy, &mut ids)
+}

@@ -1,0 +1,13 @@
+//! The service definition of the task endpoint.
+
+use berth_proto::agent::v1 as pb;
+
+use crate::services::definition::{Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.agent.v1",
+    aws: None,
+    is_throttled: false,
+    routes: routes![pb::task_endpoints_server::TaskEndpointsServer],
+    reconcilers: &[],
+};

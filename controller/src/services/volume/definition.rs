@@ -1,0 +1,25 @@
+//! The service definition of persistent volumes.
+
+use berth_proto::volume::v1 as pb;
+
+use crate::api::scope::request_scope;
+use crate::services::definition::{Definition, routes};
+
+pub(crate) static SERVICE: Definition = Definition {
+    package: "berth.volume.v1",
+    aws: None,
+    is_throttled: true,
+    routes: routes![pb::volumes_server::VolumesServer],
+    reconcilers: &[],
+};
+
+request_scope! {
+    cluster(|request| Some(&request.cluster)):
+    DescribeVolumesRequest,
+    MoveVolumeRequest,
+    ReleaseVolumeRequest,
+    DeleteVolumeRequest,
+    CancelVolumeOperationRequest,
+    BackupVolumeRequest,
+    RestoreVolumeRequest,
+}
