@@ -9,7 +9,7 @@ use crate::acm::{self, Certificate, arn, in_use};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{self, Order};
-use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::state::State;
@@ -294,11 +294,10 @@ pub fn change_tags(arn: &str, add: &[pb::Tag], remove: &[pb::Tag], view: &State)
         let goes = |tag: &pb::Tag| tag.key() == key && tag.value.as_ref().is_none_or(|said| said == value);
         !remove.iter().any(goes)
     });
-    tags.extend(of_pairs(add.iter().map(|tag| (tag.key(), tag.value())))?);
-    if tags.len() > TAGS_PER_RESOURCE {
+    let tags = tag::update(&tags, of_pairs(add.iter().map(|tag| (tag.key(), tag.value())))?, &[], |_| {
         let text = format!("A certificate can have at most {TAGS_PER_RESOURCE} tags.");
-        return Err(ApiError::new(Exception::Validation, text));
-    }
+        ApiError::new(Exception::Validation, text)
+    })?;
     Ok(((), put(Certificate { tags, generation: certificate.generation + 1, ..certificate.clone() })))
 }
 

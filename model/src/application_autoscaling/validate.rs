@@ -13,7 +13,7 @@ use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, ServiceKey, ServiceName};
 use crate::core::page::{self, Order, Page};
-use crate::core::tag::of_pairs;
+use crate::core::tag::{self, of_pairs};
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -205,14 +205,10 @@ pub fn change_tags(
     view: &State,
 ) -> Accepted<()> {
     let known = tagged(arn, view)?;
-    let mut tags = known.tags.clone();
-    tags.retain(|key, _| !remove.contains(key));
-    tags.extend(self::tags(put_tags)?);
-    if tags.len() > crate::core::tag::TAGS_PER_RESOURCE {
-        let text =
-            format!("A scalable target can have at most {} tags.", crate::core::tag::TAGS_PER_RESOURCE);
-        return Err(ApiError::new(Exception::TooManyTagsOfResource, text));
-    }
+    let tags = tag::update(&known.tags, self::tags(put_tags)?, remove, |_| {
+        let text = format!("A scalable target can have at most {} tags.", tag::TAGS_PER_RESOURCE);
+        ApiError::new(Exception::TooManyTagsOfResource, text)
+    })?;
     Ok(((), put(Target { tags, ..next_of(known) })))
 }
 

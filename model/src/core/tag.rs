@@ -12,6 +12,15 @@ pub const TAGS_PER_RESOURCE: usize = 50;
 const KEY_LENGTH: usize = 128;
 const VALUE_LENGTH: usize = 256;
 
+/// A tag of any resource.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tag {
+    /// Unique on its resource.
+    pub key: String,
+    /// May be empty.
+    pub value: String,
+}
+
 /// Reads tags, which must be few, short, unique, and not AWS's own.
 pub fn parse(tags: &[pb::Tag]) -> Result<Vec<Tag>, ApiError> {
     if tags.len() > TAGS_PER_RESOURCE {
@@ -41,6 +50,21 @@ pub(crate) fn of_pairs<'a>(
         |(key, value): (&str, &str)| pb::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
     let tags = parse(&pairs.map(tag).collect::<Vec<_>>())?;
     Ok(tags.into_iter().map(|tag| (tag.key, tag.value)).collect())
+}
+
+/// The tags of a resource after removing the keys in `remove` and then setting those in `put`.
+///
+/// Every service has its own error for too many tags: `too_many` builds it from the resulting count.
+pub(crate) fn update(
+    current: &BTreeMap<String, String>,
+    put: BTreeMap<String, String>,
+    remove: &[String],
+    too_many: impl FnOnce(usize) -> ApiError,
+) -> Result<BTreeMap<String, String>, ApiError> {
+    let mut tags = current.clone();
+    tags.retain(|key, _| !remove.contains(key));
+    tags.extend(put);
+    if tags.len() > TAGS_PER_RESOURCE { Err(too_many(tags.len())) } else { Ok(tags) }
 }
 
 /// Tags of a message that was admitted.
@@ -78,11 +102,18 @@ fn is_allowed(char: char) -> bool {
     char.is_alphanumeric() || char.is_whitespace() || "+-=._:/@".contains(char)
 }
 
-/// A tag of any resource.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tag {
-    /// Unique on its resource.
-    pub key: String,
-    /// May be empty.
-    pub value: String,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_applies_to_the_result_of_an_update() {
+        let full = (0..TAGS_PER_RESOURCE).map(|key| (key.to_string(), String::new())).collect();
+        let put = |key: &str| BTreeMap::from([(key.to_owned(), "new".to_owned())]);
+        let too_many = |count: usize| ApiError::invalid(count.to_string());
+        let remove = ["0".to_owned()];
+        assert_eq!(update(&full, put("extra"), &[], too_many), Err(too_many(51)));
+        assert!(!update(&full, put("extra"), &remove, too_many).unwrap().contains_key("0"));
+        assert_eq!(update(&full, put("0"), &remove, too_many).unwrap()["0"], "new");
+    }
 }

@@ -164,11 +164,10 @@ pub fn delete_policy(request: &pb::DeleteRolePolicyRequest, view: &State) -> Acc
 /// TagRole.
 pub fn tag_role(request: &pb::TagRoleRequest, view: &State) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
-    role.tags.extend(tags(&request.tags)?);
-    if role.tags.len() > tag::TAGS_PER_RESOURCE {
+    role.tags = tag::update(&role.tags, tags(&request.tags)?, &[], |_| {
         let text = format!("The number of tags has reached the maximum limit: {}.", tag::TAGS_PER_RESOURCE);
-        return Err(ApiError::new(Exception::LimitExceeded, text));
-    }
+        ApiError::new(Exception::LimitExceeded, text)
+    })?;
     Ok(next(role))
 }
 

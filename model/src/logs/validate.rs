@@ -9,7 +9,7 @@ use crate::command::Command;
 use crate::core::arn;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{self, Order};
-use crate::core::tag::TAGS_PER_RESOURCE;
+use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::logs::limits::LOG_GROUPS;
 use crate::logs::{LogGroup, RETENTION_DAYS};
 use crate::state::State;
@@ -160,12 +160,10 @@ pub fn delete_retention(request: &pb::DeleteRetentionPolicyRequest, view: &State
 pub fn tag(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     check_tags(&request.tags)?;
     let group = tagged(request.resource_arn(), view)?;
-    let mut tags = group.tags.clone();
-    tags.extend(request.tags.clone());
-    if tags.len() > TAGS_PER_RESOURCE {
-        let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {}.", tags.len());
-        return Err(ApiError::invalid(text));
-    }
+    let tags = tag::update(&group.tags, request.tags.clone(), &[], |count| {
+        let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {count}.");
+        ApiError::invalid(text)
+    })?;
     Ok(((), changed(group, |group| group.tags = tags)))
 }
 
@@ -199,7 +197,7 @@ fn changed(group: &LogGroup, change: impl FnOnce(&mut LogGroup)) -> Command {
 fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), ApiError> {
     use berth_proto::ecs::v1::Tag;
     let tag = |(key, value): (&String, &String)| Tag { key: Some(key.clone()), value: Some(value.clone()) };
-    crate::core::tag::parse(&tags.iter().map(tag).collect::<Vec<_>>()).map(drop)
+    tag::parse(&tags.iter().map(tag).collect::<Vec<_>>()).map(drop)
 }
 
 fn page_of(next_token: Option<&str>, limit: Option<i32>) -> Result<page::Bounds, ApiError> {

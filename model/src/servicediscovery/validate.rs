@@ -9,7 +9,7 @@ use crate::core::arn::resource_part;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::Ids;
 use crate::core::page::{self, Order, Page};
-use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::ec2::subnet;
 use crate::servicediscovery::limits::NAMESPACES;
@@ -255,14 +255,10 @@ pub fn list_operations(
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let put = tags(put)?;
     let changed = |known: &BTreeMap<String, String>| {
-        let mut tags = known.clone();
-        tags.retain(|key, _| !remove.contains(key));
-        tags.extend(put.clone());
-        if tags.len() > TAGS_PER_RESOURCE {
+        tag::update(known, put.clone(), remove, |_| {
             let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags.");
-            return Err(ApiError::new(Exception::TooManyTagsOfResource, text));
-        }
-        Ok(tags)
+            ApiError::new(Exception::TooManyTagsOfResource, text)
+        })
     };
     let change = match tagged(arn, view)? {
         Tagged::Namespace(known) => Change::PutNamespace(Box::new(Namespace {

@@ -18,7 +18,7 @@ use crate::cloudwatch::{
 };
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
-use crate::core::tag::TAGS_PER_RESOURCE;
+use crate::core::tag::{self, TAGS_PER_RESOURCE};
 use crate::core::wire::Wire;
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
@@ -364,12 +364,9 @@ fn no_alarm(name: &str) -> ApiError {
 /// TagResource and UntagResource.
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let known = tagged(arn, view)?;
-    let mut changed = known.tags().clone();
-    changed.retain(|key, _| !remove.contains(key));
-    changed.extend(tags(put)?);
-    if changed.len() > TAGS_PER_RESOURCE {
-        return Err(invalid(format!("An alarm has at most {TAGS_PER_RESOURCE} tags.")));
-    }
+    let changed = tag::update(known.tags(), tags(put)?, remove, |_| {
+        invalid(format!("An alarm has at most {TAGS_PER_RESOURCE} tags."))
+    })?;
     let command = match known {
         Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_of(known) }),
         Tagged::Mute(known) => put_rule(MuteRule { tags: changed, ..known.clone() }),

@@ -120,11 +120,10 @@ pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &Sta
 /// CreateTags, of one security group.
 pub fn put_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
     let mut group = tagged(id, view)?.clone();
-    group.tags.extend(given_tags(tags)?);
-    if group.tags.len() > tag::TAGS_PER_RESOURCE {
+    group.tags = tag::update(&group.tags, given_tags(tags)?, &[], |_| {
         let text = format!("A resource has at most {} tags.", tag::TAGS_PER_RESOURCE);
-        return Err(ApiError::new(Exception::LimitExceeded, text));
-    }
+        ApiError::new(Exception::LimitExceeded, text)
+    })?;
     Ok(next(group))
 }
 

@@ -5,7 +5,7 @@ use berth_proto::elb::v2 as pb;
 use super::{Tags, listener, next, put, rule, target_group};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
-use crate::core::tag::{TAGS_PER_RESOURCE, of_pairs};
+use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::elbv2::{self, Settings, TargetGroup};
 use crate::state::State;
 use crate::validate::Accepted;
@@ -20,13 +20,10 @@ pub(super) fn parse(tags: &[pb::Tag]) -> Result<Tags, ApiError> {
 
 /// Of AddTags and RemoveTags: what becomes of the tags of one resource. A tag with the key of one that is there takes its place.
 pub fn change(arn: &str, put_tags: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
-    let mut tags = settings(arn, view)?.tags.clone();
-    tags.retain(|key, _| !remove.contains(key));
-    tags.extend(parse(put_tags)?);
-    if tags.len() > TAGS_PER_RESOURCE {
+    let tags = tag::update(&settings(arn, view)?.tags, parse(put_tags)?, remove, |_| {
         let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags");
-        return Err(ApiError::new(Exception::TooManyTags, text));
-    }
+        ApiError::new(Exception::TooManyTags, text)
+    })?;
     let tables = view.elb();
     if let Some(group) = tables.group(arn, view.scope()) {
         let settings = Settings { tags, ..group.settings.clone() };

@@ -15,12 +15,10 @@ use crate::validate::Accepted;
 /// TagResource.
 pub fn add(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
     let secret = usable(request.secret_id(), view)?;
-    let mut tags = secret.tags.clone();
-    tags.extend(parse(&request.tags)?);
-    if tags.len() > TAGS_PER_RESOURCE {
-        let text = format!("A secret can have at most {TAGS_PER_RESOURCE} tags, not {}.", tags.len());
-        return Err(ApiError::invalid(text));
-    }
+    let tags = tag::update(&secret.tags, parse(&request.tags)?, &[], |count| {
+        let text = format!("A secret can have at most {TAGS_PER_RESOURCE} tags, not {count}.");
+        ApiError::invalid(text)
+    })?;
     Ok(((), Command::ChangeSecret(Box::new(ChangeSecret { tags: Some(tags), ..unchanged(secret) }))))
 }
 
