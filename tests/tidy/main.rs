@@ -4,7 +4,7 @@
 //! exception carries the exception's reason beside it.
 #![forbid(unsafe_code)]
 
-mod circles;
+mod cycles;
 mod documents;
 mod files;
 mod lexer;

@@ -7,7 +7,7 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{Named, named};
 
 /// Which crates of the workspace a crate may depend on. A crate that is not here may not exist.
-const WORKSPACE: [(&str, &[&str]); 9] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 9] = [
     ("proto", &[]),
     ("model", &["berth-proto"]),
     ("process", &[]),
@@ -33,7 +33,10 @@ struct Wall {
     except: &'static [&'static str],
 }
 
-const WALLS: [Wall; 9] = [
+const NOT_IN_RECONCILERS: &[&str] =
+    &["crate::api", "crate::session", "openraft", "sled", "tonic", "hyper", "std::net", "tokio::net"];
+
+const WALLS: &[Wall] = &[
     // A planner or an `apply` that could do IO, read a clock or iterate in a random order would not replay.
     Wall {
         part: "model/src",
@@ -54,39 +57,38 @@ const WALLS: [Wall; 9] = [
     Wall { part: "process/src", never: &["berth_model", "berth_proto"], except: &[] },
     Wall {
         part: "controller/src/api",
-        never: &["crate::reconcile", "crate::session", "openraft", "sled"],
+        never: &["crate::services", "crate::reconcile", "crate::session", "openraft", "sled"],
         except: &[],
     },
     // It knows how a call is spelled, and nothing of what it means.
     Wall {
-        part: "controller/src/aws",
+        part: "controller/src/protocol",
         never: &["berth_model", "crate::reconcile", "crate::session", "openraft", "sled"],
         except: &[],
     },
-    Wall {
-        part: "controller/src/reconcile",
-        never: &[
-            "crate::api",
-            "crate::session",
-            "openraft",
-            "sled",
-            "tonic",
-            "hyper",
-            "std::net",
-            "tokio::net",
-        ],
-        except: &[],
-    },
+    Wall { part: "controller/src/reconcile", never: NOT_IN_RECONCILERS, except: &[] },
     Wall {
         part: "controller/src/console",
-        never: &["crate::reconcile", "crate::session", "openraft", "sled"],
+        never: &["crate::services", "crate::reconcile", "crate::session", "openraft", "sled"],
         except: &[],
     },
     Wall {
         part: "controller/src/session",
-        never: &["crate::reconcile", "crate::api", "openraft", "sled"],
+        never: &["crate::services", "crate::reconcile", "crate::api", "openraft", "sled"],
         except: &[],
     },
+    Wall {
+        part: "controller/src/services",
+        never: &["crate::session", "crate::protocol", "openraft", "sled"],
+        except: &[],
+    },
+    Wall {
+        part: "controller/src/services/*",
+        never: &["crate::reconcile"],
+        except: &["controller/src/services/definition", "controller/src/services/*/reconcile"],
+    },
+    Wall { part: "controller/src/services/*/reconcile", never: NOT_IN_RECONCILERS, except: &[] },
+    Wall { part: "controller/src/store", never: &["crate::api", "crate::services"], except: &[] },
     Wall { part: "agent/src", never: &["bollard"], except: &["agent/src/runtime/docker"] },
     Wall { part: "ctl/src", never: &["berth_model", "berth_controller", "berth_agent"], except: &[] },
 ];
@@ -139,7 +141,7 @@ fn breaches(file: &SourceFile, never: &[&str]) -> Vec<String> {
     named(&file.text, &module_path(&file.path)).iter().filter_map(breach).collect()
 }
 
-/// `controller/src/api/cluster.rs` is `["api", "cluster"]`.
+/// `controller/src/api/auth.rs` is `["api", "auth"]`.
 pub(crate) fn module_path(path: &str) -> Vec<String> {
     let inside = path.split_once("/src/").map_or(path, |(_, inside)| inside).trim_end_matches(".rs");
     inside.split('/').filter(|part| !["lib", "main"].contains(part)).map(str::to_owned).collect()
@@ -168,10 +170,10 @@ impl Wall {
     }
 }
 
-/// A part is a file without its ending, a folder, or both.
+/// A part is a file without its ending, a folder, or both. `*` matches any one name.
 fn is_part(path: &str, part: &str) -> bool {
-    let rest = path.strip_prefix(part);
-    rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+    let mut names = path.trim_end_matches(".rs").split('/');
+    part.split('/').all(|wanted| names.next().is_some_and(|name| wanted == "*" || wanted == name))
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn a_breach_is_found_however_it_is_written() {
         "use super::super::reconcile;",
     ];
     for text in breaching {
-        let file = SourceFile { path: "controller/src/api/cluster.rs".to_owned(), text: text.to_owned() };
+        let file = SourceFile { path: "controller/src/api/auth.rs".to_owned(), text: text.to_owned() };
         assert!(!breaches(&file, &["crate::reconcile"]).is_empty(), "{text}");
     }
     let fine =

@@ -1,0 +1,183 @@
+//! Modules do not import each other in a cycle, and the layers of the model run one way.
+//!
+//! The units are the top-level modules of each crate, each service of the controller, and each layer of a service in the
+//! model. Tests and crate roots may import anything.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::assert_clean;
+use super::files::{SourceFile, rust};
+use super::paths::named;
+use super::walls::{WORKSPACE, module_path};
+
+/// The layers of the model, lowest first.
+const LAYERS: [&str; 8] = ["core", "tables", "state", "view", "plan", "validate", "apply", "dispatch"];
+
+/// Existing cycles. Each group counts as one unit, so no other module can join it.
+const KNOWN_CYCLES: &[(&str, &[&str])] = &[
+    // Load balancers and Service Connect share one proxy table.
+    ("model", &["elbv2::view", "servicediscovery::view"]),
+    // Starting a task attaches its volumes, and a volume operation stops tasks.
+    ("model", &["ecs::apply", "volume::apply"]),
+    // Telemetry exports over the network, whose servers log errors and use TLS.
+    ("process", &["net", "shutdown", "telemetry", "tls"]),
+    // Shell completion needs the whole argument tree, and alarms print dimensions as `berth metric` reads them.
+    ("ctl", &["args", "cmd", "view", "wait"]),
+    // The routing table owns listeners, connection pools and health checks, which read the table.
+    ("proxy", &["balancing", "control", "health", "http", "tls", "traffic", "transport", "virtual_ip"]),
+];
+
+/// The units that each unit imports, with the location of one such import.
+type Imports = BTreeMap<String, BTreeMap<String, String>>;
+
+#[test]
+fn no_crate_has_a_new_cycle() {
+    let files = rust();
+    let mut objections = Vec::new();
+    for (folder, _) in WORKSPACE {
+        let mut imports = imports(folder, &files);
+        for (_, group) in KNOWN_CYCLES.iter().filter(|(of, _)| *of == folder) {
+            let freed = group.iter().filter(|unit| shortest_cycle(&imports, unit).is_none());
+            objections.extend(freed.map(|unit| format!("{folder}: remove `{unit}` from KNOWN_CYCLES")));
+            imports = merge(imports, group);
+        }
+        objections.extend(cycles(&imports).into_iter().map(|cycle| format!("{folder}: {cycle}")));
+    }
+    assert_clean("an import cycle: move what both modules need below both", &objections);
+}
+
+#[test]
+fn the_layers_of_the_model_run_one_way() {
+    assert_clean(&format!("the order of layers is {}", LAYERS.join(", ")), &upward_imports(&rust()));
+}
+
+fn upward_imports(files: &[SourceFile]) -> Vec<String> {
+    let mut found = Vec::new();
+    for (from, targets) in imports("model", files) {
+        let upward = targets.iter().filter(|(to, _)| layer(to) > layer(&from));
+        found.extend(upward.map(|(to, location)| format!("{location}: {from} imports {to}")));
+    }
+    found
+}
+
+fn layer(unit: &str) -> Option<usize> {
+    let name = match unit.rsplit("::").next()? {
+        "command" | "change" => "state",
+        "level" | "fuzz" => "dispatch",
+        name if LAYERS.contains(&name) => name,
+        _ => "tables",
+    };
+    LAYERS.iter().position(|layer| *layer == name)
+}
+
+/// The unit of a path that is relative to the crate root.
+fn unit(folder: &str, path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<String> {
+    let is_nested = match (folder, path) {
+        ("model", [_, second, ..]) => ["view", "plan", "validate", "apply"].contains(&second.as_str()),
+        ("controller", [first, _, ..]) => first == "services" && modules.contains(&path[..2]),
+        _ => false,
+    };
+    Some(path.get(..if is_nested { 2 } else { 1 })?.join("::"))
+}
+
+fn imports(folder: &str, files: &[SourceFile]) -> Imports {
+    let source = format!("{folder}/src/");
+    let files = files.iter().filter(|file| file.path.starts_with(&source));
+    let modules = files.clone().map(|file| module_path(&file.path)).collect();
+    let mut imports = Imports::new();
+    for file in files {
+        let module = module_path(&file.path);
+        let is_test = module.iter().any(|part| part == "tests");
+        let Some(from) = unit(folder, &module, &modules).filter(|_| !is_test) else { continue };
+        for (path, line) in own_paths(file, &module) {
+            if let Some(to) = unit(folder, &path, &modules).filter(|to| *to != from) {
+                imports.entry(from.clone()).or_default().insert(to, format!("{}:{line}", file.path));
+            }
+        }
+    }
+    imports
+}
+
+/// The paths into its own crate that a file names, also through a child module or an imported module.
+fn own_paths(file: &SourceFile, module: &[String]) -> Vec<(Vec<String>, usize)> {
+    let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let mut found: Vec<(Vec<String>, usize)> = Vec::new();
+    for mut named in named(text, module) {
+        named.path.retain(|part| part != "self");
+        let Some((first, rest)) = named.path.split_first() else { continue };
+        let path = if first == "crate" {
+            rest.to_vec()
+        } else if let Some((imported, _)) = found.iter().find(|(path, _)| path.last() == Some(first)) {
+            [imported, rest].concat()
+        } else if text.contains(&format!("mod {first};")) {
+            [module, &named.path].concat()
+        } else {
+            continue;
+        };
+        found.push((path, named.line));
+    }
+    found
+}
+
+fn merge(imports: Imports, group: &[&str]) -> Imports {
+    let rename = |unit: String| if group.contains(&unit.as_str()) { group.join("+") } else { unit };
+    let mut merged = Imports::new();
+    for (from, targets) in imports {
+        let from = rename(from);
+        let targets = targets.into_iter().map(|(to, location)| (rename(to), location));
+        merged.entry(from.clone()).or_default().extend(targets.filter(|(to, _)| *to != from));
+    }
+    merged
+}
+
+/// The shortest cycle through each unit that is in one.
+fn cycles(imports: &Imports) -> Vec<String> {
+    let mut cycles: Vec<_> = imports.keys().filter_map(|unit| shortest_cycle(imports, unit)).collect();
+    cycles.sort_by_key(Vec::len);
+    cycles.iter().map(|cycle| cycle.join(" → ")).collect()
+}
+
+fn shortest_cycle<'a>(imports: &'a Imports, unit: &'a str) -> Option<Vec<&'a str>> {
+    let (mut paths, mut seen) = (VecDeque::from([vec![unit]]), BTreeSet::new());
+    while let Some(path) = paths.pop_front() {
+        for next in imports.get(*path.last()?).into_iter().flat_map(BTreeMap::keys) {
+            let path: Vec<&str> = path.iter().copied().chain([next.as_str()]).collect();
+            if next == unit {
+                return Some(path);
+            }
+            if seen.insert(next) {
+                paths.push_back(path);
+            }
+        }
+    }
+    None
+}
+
+fn file(path: &str, text: &str) -> SourceFile {
+    SourceFile { path: path.to_owned(), text: text.to_owned() }
+}
+
+#[test]
+fn an_indirect_cycle_is_found() {
+    let files = [
+        file("agent/src/a.rs", "use crate::b::B;"),
+        file("agent/src/b/inside.rs", "fn f() { crate::c::d() }"),
+        file("agent/src/c.rs", "use crate::{limits, a::A};"),
+        file("agent/src/limits.rs", "#[cfg(test)]\nmod tests { use crate::a; }"),
+    ];
+    assert_eq!(cycles(&imports("agent", &files)), ["a → b → c → a", "b → c → a → b", "c → a → b → c"]);
+    assert_eq!(cycles(&imports("agent", &files[..2])), Vec::<String>::new());
+    assert_eq!(cycles(&merge(imports("agent", &files), &["a", "b"])), ["a+b → c → a+b", "c → a+b → c"]);
+}
+
+#[test]
+fn an_upward_import_is_found_however_it_is_written() {
+    for text in [
+        "use crate::state::State;",
+        "use crate::ecs::{self, task}; fn f() { ecs::view::fit() }",
+        "mod view; fn f() { view::find() }",
+    ] {
+        assert_eq!(upward_imports(&[file("model/src/acm.rs", text)]).len(), 1, "{text}");
+        assert_eq!(upward_imports(&[file("model/src/acm/validate.rs", text)]), Vec::<String>::new());
+    }
+}
