@@ -69,12 +69,12 @@ async fn run_page(page: &str) {
     }
     let _network = TASK_NETWORK.lock().await;
     let _turn = turn().await;
-    let slot = Slot::take().unwrap();
+    let slot = Slot::take().expect("a free slot");
     let reader = Reader::new(&slot);
     let lines = commands(page);
     let (first, rest) = lines.split_first().expect("there are some");
-    reader.follow(first).unwrap();
-    slot.remember_instances(&reader.names("berth instance list")).unwrap();
+    reader.follow(first).expect("the first command succeeds");
+    slot.remember_instances(&reader.names("berth instance list")).expect("the instances are recorded");
     for line in rest {
         // A person who reads takes longer than a container to start.
         until(line, SOON, async || reader.follow(line)).await;

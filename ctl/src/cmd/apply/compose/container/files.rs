@@ -64,7 +64,7 @@ fn file(
     mount: &Value,
     source: &Value,
 ) -> ecs::DockerFile {
-    let target = Path::new(folder).join(text(mount.get("target").unwrap_or(&mount["source"])));
+    let target = Path::new(folder).join(text(mount.get("target").unwrap_or_else(|| &mount["source"])));
     let mode = mount["mode"].as_str().map(|mode| i32::from_str_radix(mode, 8).unwrap_or(i32::MAX));
     if mode > Some(0o777) {
         mapping.reject(&format!("{path}.mode"), "must be at most 0777; write it with a leading zero");
