@@ -83,7 +83,9 @@ pub(super) fn name(
     name.retain(|char| char.is_ascii_alphanumeric() || "_-".contains(char));
     match name.trim_start_matches(['_', '-']) {
         "" => {
-            Err(format!("the project name `{given}` has no ASCII letter or digit; set `name` or pass --name"))
+            // Compose rejects such a name, but projects are already deployed under this one.
+            reader.warn(format!("the project name `{given}` has no ASCII letter or digit, so `app` is used"));
+            Ok((given, "app".to_owned()))
         }
         name if name.len() > 255 => Err("the project name is longer than 255 characters".to_owned()),
         name => Ok((given, name.to_owned())),
