@@ -353,7 +353,9 @@ fn links() -> io::Result<Vec<Link>> {
 /// Whether this confirmation of an address is announced. A proxy without a session does not repeat its announcement: in a
 /// partition it would draw clients away from a new holder that it cannot hear.
 fn is_announced(confirmations: u32, has_session: bool) -> bool {
-    confirmations <= TOLD_AT_FIRST || has_session && confirmations.is_multiple_of(TOLD_EVERY)
+    // The previous holder may still announce the address during the seconds until it loses its session.
+    let is_due = confirmations < TOLD_EVERY || confirmations.is_multiple_of(TOLD_EVERY);
+    confirmations <= TOLD_AT_FIRST || has_session && is_due
 }
 
 #[cfg(test)]
@@ -364,7 +366,7 @@ mod tests {
     fn only_a_proxy_with_a_session_repeats_its_announcement() {
         let announced =
             |has_session| (1..=20).filter(|count| is_announced(*count, has_session)).collect::<Vec<_>>();
-        assert_eq!(announced(true), [1, 2, 3, 10, 20]);
+        assert_eq!(announced(true), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20]);
         assert_eq!(announced(false), [1, 2, 3]);
     }
 
