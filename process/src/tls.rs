@@ -180,7 +180,7 @@ pub(crate) fn server_config(certificate: &Certificate, protocol: Protocol) -> Re
 }
 
 /// What a client needs to check that a server belongs to the cluster of the authority `ca_pem`.
-pub(crate) fn client_config(ca_pem: &str) -> Result<ClientConfig, Error> {
+pub fn client_config(ca_pem: &str) -> Result<ClientConfig, Error> {
     const AUTHORITY: &str = "the cluster's authority";
     let rejected = |source| Error::Rejected { what: AUTHORITY, source };
     let mut roots = RootCertStore::empty();

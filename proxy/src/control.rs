@@ -1,5 +1,6 @@
 //! Communication with the controllers, and the cached configuration.
 
 pub(crate) mod cache;
+pub(crate) mod connector;
 pub(crate) mod log_delivery;
 pub(crate) mod session;

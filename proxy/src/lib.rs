@@ -17,7 +17,7 @@ use anyhow::Context as _;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ProxyIdentity;
-use berth_process::net::{self, Connector, Listen as _};
+use berth_process::net::{self, Listen as _};
 use berth_process::ops::{self, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::token::Signer;
@@ -72,7 +72,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let (key, clock, entropy) = (&identity.proxy_key, Clock::system(), Entropy::system());
     let signer = Signer::new(&*key.access_key_id, &*key.secret_access_key, clock);
     let signer = signer.in_region(config.region.as_deref());
-    let connector = Connector::tcp(Some(identity.ca_pem.clone()));
+    let connector = control::connector::new(&identity.ca_pem).context("read the CA certificate")?;
     let host_name = if config.host_name.is_empty() { own_name() } else { config.host_name };
     let proxy_id = format!("{:032x}", entropy.u128());
     shutdown.spawn(

@@ -1,0 +1,30 @@
+//! Connections to controllers, which fail quickly when the controller's host is unreachable.
+//!
+//! A virtual IP can move only to a proxy that has a session, and HTTP/2 pings need up to ten seconds to notice a partition.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_process::net::{BoxedIo, Connector};
+use berth_process::tls;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::transport::socket::Socket;
+
+/// This measures TCP acknowledgements, so a controller that is only busy does not lose its sessions.
+const UNREACHABLE_AFTER: Duration = Duration::from_millis(1_500);
+
+/// A connector that trusts the cluster's CA.
+pub(crate) fn new(ca_pem: &str) -> Result<Connector, tls::Error> {
+    let connector = TlsConnector::from(Arc::new(tls::client_config(ca_pem)?));
+    Ok(Connector::custom(Arc::new(move |address| Box::pin(connect(connector.clone(), address)))))
+}
+
+async fn connect(connector: TlsConnector, address: String) -> io::Result<BoxedIo> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let name = tls::SERVER_NAME.try_into().map_err(io::Error::other)?;
+    Ok(Box::new(connector.connect(name, Socket::new(stream, Some(UNREACHABLE_AFTER))?).await?))
+}
