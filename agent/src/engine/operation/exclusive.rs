@@ -16,6 +16,8 @@ impl Operator {
             let failed = |why: String| {
                 format!("ResourceInitializationError: cannot use volume {}: {why}", volume.name)
             };
+            // First, because a copy that was moved away is missing too, and must not be released.
+            self.volumes.check(volume).await.map_err(|error| failed(error.to_string()))?;
             if let Some(Source::Docker(name) | Source::Driver(name)) = Source::from_message(volume)
                 && volume.must_exist
                 && !self.within(&VOLUME, || self.runtime.has_volume(&name)).await?
