@@ -1,7 +1,8 @@
 //! Controllers over real connections, in one process.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use berth_model::command::{Command, Outcome};
@@ -71,6 +72,22 @@ async fn without_exchange(
     next.run(request).await
 }
 
+/// A loopback address that no other test binds or connects from, so its port stays free across a restart.
+fn own_address() -> SocketAddr {
+    static NEXT: AtomicU32 = AtomicU32::new(Ipv4Addr::new(127, 1, 0, 1).to_bits());
+    (Ipv4Addr::from_bits(NEXT.fetch_add(1, Ordering::Relaxed)), 0).into()
+}
+
+/// A process that another test is spawning holds a copy of the previous listener until it calls `exec`.
+async fn bind(address: SocketAddr) -> net::TcpListen {
+    loop {
+        match net::bind(address) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => tokio::task::yield_now().await,
+            bound => return bound.unwrap(),
+        }
+    }
+}
+
 // === impl Cluster ===
 
 impl Cluster {
@@ -89,7 +106,7 @@ impl Cluster {
 
     /// Starts a controller on an empty disk.
     pub(super) async fn start(&self) -> Controller {
-        self.start_on(Arc::new(tempfile::tempdir().unwrap()), "127.0.0.1:0".parse().unwrap()).await
+        self.start_on(Arc::new(tempfile::tempdir().unwrap()), own_address()).await
     }
 
     /// The same, at a certain address.
@@ -99,7 +116,7 @@ impl Cluster {
 
     /// Starts a controller on what is in `dir`.
     async fn start_on(&self, dir: Arc<TempDir>, address: SocketAddr) -> Controller {
-        let listen = net::bind(address).unwrap();
+        let listen = within("bind", bind(address)).await;
         let address = listen.local_addr().unwrap();
         let shutdown = Shutdown::new();
         // Boxed: it holds states, and every future here would be as large.
@@ -164,7 +181,7 @@ impl Cluster {
 
     /// Starts a stopped controller again, at another address.
     pub(super) async fn restart_elsewhere(&self, stopped: (Arc<TempDir>, SocketAddr)) -> Controller {
-        self.start_on(stopped.0, "127.0.0.1:0".parse().unwrap()).await
+        self.start_on(stopped.0, own_address()).await
     }
 }
 
