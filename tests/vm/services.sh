@@ -4,6 +4,8 @@
 #   services.sh upgrade           another version, which touches no container
 #   services.sh firewalls         ufw and firewalld as they come: tasks find their endpoint, and others find tasks
 #   services.sh way_back          by the words of docs/operations.md: a backup is restored, and a lost majority gone on without
+#   services.sh stateful          volumes and leases work under the units' restrictions
+#   services.sh watchdog          systemd restarts frozen processes
 #   services.sh rebooted          what has to hold after a reboot of the host
 #   services.sh remove            first the package, then what it leaves
 # For a machine that may be thrown away, has systemd and the image berth-app:1, and is 10.0.0.1: that of tests/vm.sh, and
@@ -152,6 +154,38 @@ way_back() {
     say "the way back leads there, and touches no container"
 }
 
+stateful() {
+    local rows=/var/lib/docker/volumes/rows/_data/rows
+    berth task-definition register --file - <<'JSON'
+{"family": "db",
+ "volumes": [{"name": "rows", "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true, "labels": {"berth.volume": "rows"}}}],
+ "containerDefinitions": [{"name": "db", "image": "berth-app:1", "memory": 32, "mountPoints": [{"sourceVolume": "rows", "containerPath": "/rows"}]}]}
+JSON
+    berth service create db --task-definition db --at-most-one --wait --timeout "${PATIENCE}s"
+    pgrep -f lease-guard >/dev/null || die "the lease has no guard"
+    echo saved >$rows
+    berth volume backup rows rows.tar
+    echo changed >$rows
+    berth volume restore rows rows.tar
+    [ "$(cat $rows)" = saved ] || die "the volume was not restored"
+    berth service delete db --force
+    await "the volume is deleted" berth volume delete rows
+    say "a volume was backed up, restored and deleted"
+}
+
+are_replaced() { [ "$(processes | grep -vx 0 | grep -cvxF "$1")" = ${#UNITS[@]} ]; }
+
+watchdog() {
+    local before frozen
+    ! journalctl --unit 'berth-*' | grep 'Watchdog timeout' || die "the watchdog restarted a healthy process"
+    before=$(containers) frozen=$(processes)
+    xargs kill -STOP <<<"$frozen"
+    await "the watchdog restarts the frozen processes" are_replaced "$frozen"
+    await "the service is healthy after the restarts" all_run
+    [ "$(containers)" = "$before" ] || die "the restarts touched containers: $before, now $(containers)"
+    say "the watchdog restarted the controller and the agent"
+}
+
 rebooted() {
     await "the service runs again" all_run
     for unit in "${UNITS[@]}"; do
@@ -184,6 +218,6 @@ package=$(realpath "${2:-.}")
 cd ~/berth
 case ${1:-} in
 install) install_berth "$package" ;;
-upgrade | firewalls | way_back | rebooted | remove) "$1" ;;
-*) sed -n '2,10p' "$0"; exit 2 ;;
+upgrade | firewalls | way_back | stateful | watchdog | rebooted | remove) "$1" ;;
+*) sed -n '2,12p' "$0"; exit 2 ;;
 esac
