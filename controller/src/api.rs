@@ -28,6 +28,7 @@ use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
+pub(crate) mod audit;
 pub mod auth;
 pub mod dependencies;
 pub mod edge;

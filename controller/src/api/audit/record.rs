@@ -1,0 +1,45 @@
+//! What authorisation found out about one call, collected for the audit trail.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The authorisation checks of one call. The audit middleware puts one into the request's extensions. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallRecord(Arc<Mutex<Vec<Checked>>>);
+
+/// One action on one resource that authorisation evaluated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Checked {
+    /// The action, such as `ecs:RunTask`.
+    pub action: String,
+    /// The ARN of the resource, or `*`.
+    pub resource: String,
+    /// The decision.
+    pub verdict: Verdict,
+    /// Why it was not allowed. Empty if it was.
+    pub reason: String,
+}
+
+/// The decision about one action on one resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The caller may do it.
+    Allowed,
+    /// The call was rejected.
+    Denied,
+    /// Allowed only because the role is in audit mode.
+    WouldDeny,
+}
+
+// === impl CallRecord ===
+
+impl CallRecord {
+    /// Adds a check.
+    pub(crate) fn note(&self, check: Checked) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(check);
+    }
+
+    /// Removes and returns the checks that were noted so far.
+    pub(crate) fn take(&self) -> Vec<Checked> {
+        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
