@@ -4,7 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The authorisation checks of one call. The audit middleware puts one into the request's extensions. Clones share the list.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CallRecord(Arc<Mutex<Vec<Checked>>>);
+pub(crate) struct CallRecord(Arc<Mutex<Vec<Noted>>>);
+
+/// A check, and the role whose rights it was about if they were not the caller's.
+pub(crate) type Noted = (Option<String>, Checked);
 
 /// One action on one resource that authorisation evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,13 +36,18 @@ pub(crate) enum Verdict {
 // === impl CallRecord ===
 
 impl CallRecord {
-    /// Adds a check.
+    /// Adds a check of the caller's rights.
     pub(crate) fn note(&self, check: Checked) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(check);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((None, check));
+    }
+
+    /// Adds a check of a role that the call uses for a task, such as its execution role. `role` is a name or an ARN.
+    pub(crate) fn note_for(&self, role: &str, check: Checked) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((Some(role.to_owned()), check));
     }
 
     /// Removes and returns the checks that were noted so far.
-    pub(crate) fn take(&self) -> Vec<Checked> {
+    pub(crate) fn take(&self) -> Vec<Noted> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
