@@ -1,6 +1,8 @@
 //! What authorisation found out about one call, collected for the audit trail.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The authorisation checks of one call. The audit middleware puts one into the request's extensions. Clones share the list.
 #[derive(Clone, Debug, Default)]
@@ -38,16 +40,16 @@ pub(crate) enum Verdict {
 impl CallRecord {
     /// Adds a check of the caller's rights.
     pub(crate) fn note(&self, check: Checked) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((None, check));
+        self.0.lock().push((None, check));
     }
 
     /// Adds a check of a role that the call uses for a task, such as its execution role. `role` is a name or an ARN.
     pub(crate) fn note_for(&self, role: &str, check: Checked) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((Some(role.to_owned()), check));
+        self.0.lock().push((Some(role.to_owned()), check));
     }
 
     /// Removes and returns the checks that were noted so far.
     pub(crate) fn take(&self) -> Vec<Noted> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
