@@ -6,22 +6,22 @@
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
 
-setup: ## install what is missing, start a container engine if none answers
+setup: ## install missing dependencies, and start a container engine if none is running
 	@deploy/setup.sh
 
 # To be run soon: without what only a debugger and the next change have use for, which plain `cargo build` keeps.
-build: setup ## build all programs of Berth
+build: setup ## build all binaries
 	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_PROFILE_DEV_STRIP=none \
 		cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy
 
 images: setup ## build the test application and import it as berth-app:1 and :2, and with a shell as berth-shell:1
 	@deploy/images.sh
 
-demo: build ## three controllers, three agents, a service, and two things that go wrong
+demo: build ## run three controllers, three agents and a service, and simulate two failures
 	@deploy/images.sh app
 	@deploy/demo.sh up
 
-demo-down: ## take every trace of the demo away
+demo-down: ## stop the demo and remove its containers and data
 	@deploy/demo.sh down
 	@deploy/images.sh remove
 
@@ -30,14 +30,14 @@ test: ## formatting, lints and all tests
 	@deploy/images.sh
 	@tests/run.sh
 
-vm: build ## in an emulated Debian with systemd: Berth as its services, and what needs a kernel of its own
+vm: build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
 
 upgrade: build ## rolling upgrades from formats 1 and 2, while a client writes
 	@tests/upgrade.sh 4e39740
 	@tests/upgrade.sh f66c109
 
-package: setup ## what people install: a Debian package, and an archive for every other Linux
+package: setup ## build the Debian package, and an archive for other Linux distributions
 	@deploy/package.sh
 
 lint: setup ## formatting and lints, as `make test` checks them
@@ -54,7 +54,7 @@ doc: setup ## build the API documentation, with broken links as errors
 reference: ## regenerate docs/reference from the binaries that `make build` built
 	@"$$(deploy/aws-clients.sh)/bin/python" deploy/reference.py $(or $(BERTH_BIN_DIR),$(or $(CARGO_TARGET_DIR),target)/debug)
 
-bench: images ## measure; prints figures, asserts nothing
+bench: images ## run the benchmarks; prints results, asserts nothing
 	cargo build --locked --workspace --release
 	cargo bench --locked --workspace --bench '*'
 	@$(or $(CARGO_TARGET_DIR),target)/release/berth-bench
@@ -63,7 +63,7 @@ soak: images ## churn for SOAK_MINUTES (10) and watch memory and disk
 	cargo build --locked --workspace
 	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
 
-fuzz: setup ## give what reads foreign bytes random ones, FUZZ_SECONDS (60) for each target
+fuzz: setup ## fuzz the parsers, FUZZ_SECONDS (60) for each target
 	@deploy/fuzz.sh $(or $(FUZZ_SECONDS),60)
 
 proto-lock: setup ## write the numbers of new fields into tests/tidy/proto.lock

@@ -26,5 +26,5 @@ if [ ! -e "$FOLDER/installed" ]; then
 fi
 # Docker's plugins are installed outside bin.
 found=$(find -L "$FOLDER/bin" "$FOLDER/libexec" "$FOLDER/lib" -type f -name "$PROGRAM" -executable -print -quit 2>/dev/null || true)
-[ -n "$found" ] || { echo "conda-program.sh: the package $PACKAGE has no program $PROGRAM" >&2; exit 1; }
+[ -n "$found" ] || { echo "conda-program.sh: the package $PACKAGE has no binary $PROGRAM" >&2; exit 1; }
 echo "$found"

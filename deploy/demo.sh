@@ -34,7 +34,7 @@ await() {
     local what=$1 end=$(($(date +%s) + PATIENCE))
     shift
     until "$@" >/dev/null 2>&1; do
-        [ "$(date +%s)" -lt "$end" ] || { tail -n 5 "$DEMO"/*/log >&2; die "waited in vain: $what"; }
+        [ "$(date +%s)" -lt "$end" ] || { tail -n 5 "$DEMO"/*/log >&2; die "timed out waiting until: $what"; }
         sleep 0.1
     done
 }
@@ -56,7 +56,7 @@ start() {
 
 is_ready() { [ -s "$DEMO/$1/ready.json" ] || { is_running "$1" || exit_early "$1"; false; }; }
 is_running() { kill -0 "$(cat "$DEMO/$1/pid")" 2>/dev/null; }
-exit_early() { tail -n 20 "$DEMO/$1/log" >&2; die "$1 ended early; its log is $DEMO/$1/log"; }
+exit_early() { tail -n 20 "$DEMO/$1/log" >&2; die "$1 exited early; its log is $DEMO/$1/log"; }
 
 address() { echo "$CONTROLLERS" | cut -d, -f"$1"; }
 # Where each of them serves the AWS API and the console.
@@ -67,18 +67,18 @@ start_controller() {
     [ "$number" = 1 ] || how=--join=$(address 1)
     start "controller-$number" berth-controller --identity "$BERTH_HOME/controller.json" --aws-listen "$(aws_address "$number")" \
         --listen "$(address "$number")" --advertise "$(address "$number")" "$how"
-    await "controller-$number serves" is_ready "controller-$number"
+    await "controller-$number is ready" is_ready "controller-$number"
 }
 
 start_agent() {
     start "agent-$1" berth-agent --identity "$BERTH_HOME/agent.json" --controllers "$CONTROLLERS" --zone "$1" \
         --cpu-units 2048 --memory-mib 1024 --image-pull-behavior prefer-cached
-    await "agent-$1 serves" is_ready "agent-$1"
+    await "agent-$1 is ready" is_ready "agent-$1"
 }
 
 start_proxy() {
     start proxy berth-proxy --identity "$BERTH_HOME/proxy.json" --controllers "$CONTROLLERS"
-    await "the proxy serves" is_ready proxy
+    await "the proxy is ready" is_ready proxy
 }
 
 # --- questions ---
@@ -137,7 +137,7 @@ deploy_service() {
     show berth service wait web
     say "$TASKS tasks running after $(since "$began")"
     show berth ps
-    await "the load balancer answers" answers
+    await "the load balancer responds" answers
     show answers
     ask_on &
     ASKING=$!
@@ -150,13 +150,13 @@ count_answers() {
     kill "$ASKING"
     all=$(wc -l <"$DEMO/answers")
     failed=$(grep -vc '^200$' "$DEMO/answers" || true)
-    title "$all requests came in meanwhile, and $failed failed"
+    title "$all requests were sent meanwhile, and $failed failed"
     [ "$failed" = 0 ] || { sort "$DEMO/answers" | uniq -c >&2; die "a request failed"; }
     show berth load-balancer describe web
 }
 
 lose_container() {
-    title "A container is killed behind Berth's back"
+    title "A container is killed outside Berth"
     local container task began
     container=$(docker ps --quiet --filter "label=berth.container-instance=$(head -n 1 "$DEMO/instances")" | head -n 1)
     task=$(docker inspect --format '{{index .Config.Labels "berth.task"}}' "$container")
@@ -169,18 +169,18 @@ lose_container() {
 }
 
 lose_leader() {
-    title "The leading controller is killed"
+    title "The leader is killed"
     local old number began before
     old=$(leader)
     before=$(containers)
     for number in 1 2 3; do [ "$(address "$number")" != "$old" ] || break; done
     began=$(now_ms)
     show kill -9 "$(cat "$DEMO/controller-$number/pid")"
-    await "another controller leads" another_leads "$old"
-    say "$(leader) leads after $(since "$began")"
+    await "another controller is the leader" another_leads "$old"
+    say "$(leader) is the leader after $(since "$began")"
     show berth service wait web
-    [ "$(containers)" = "$before" ] || die "containers were touched"
-    say "the same $TASKS containers run as before"
+    [ "$(containers)" = "$before" ] || die "containers were restarted or replaced"
+    say "the same $TASKS containers are still running"
     began=$(now_ms)
     show berth service scale web $((TASKS + 3)) --wait
     say "$((TASKS + 3)) tasks running after $(since "$began")"
@@ -203,8 +203,8 @@ farewell() {
     say "berth logs -f service/web"
     say "berth events"
     say "berth console"
-    say "make demo-down      when you have seen enough"
-    title "And the console, logged in for whoever opens it within a minute"
+    say "make demo-down      stops the demo"
+    title "The console; this login link is valid for one minute"
     berth console --no-browser
 }
 

@@ -34,7 +34,7 @@ build() {
     # Which lines are where is a sixth of the time that compiling takes, and most of a program's size: only what Debian's tools
     # put beside the programs has it.
     RUSTC_WORKSPACE_WRAPPER=$PWD/deploy/static.sh CARGO_PROFILE_RELEASE_DEBUG=line-tables-only \
-        cargo build --quiet --locked --release "${PROGRAMS[@]/#/--package=}" || die "the programs could not be built"
+        cargo build --quiet --locked --release "${PROGRAMS[@]/#/--package=}" || die "the binaries could not be built"
     echo "$TARGET/release/${1:-}"
 }
 

@@ -74,9 +74,9 @@ install_packages() {
     missing=$(missing_packages)
     [ -n "$missing" ] || return 0
     command -v apt-get >/dev/null ||
-        die "missing: $(echo $missing). There is no apt here: install them by other means and run 'make setup' again"
+        die "missing: $(echo $missing). apt is not available: install them manually and run 'make setup' again"
     say "installing $(echo $missing)"
-    root apt-get update -qq || say "apt-get update failed; trying with the lists there are"
+    root apt-get update -qq || say "apt-get update failed; using the existing package lists"
     # Names may have become known only now.
     missing=$(missing_packages)
     root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null ||
@@ -86,7 +86,7 @@ install_packages() {
 }
 
 check_rust() {
-    command -v cargo >/dev/null || die "there is no cargo: install Rust from https://rustup.rs and run 'make setup' again"
+    command -v cargo >/dev/null || die "cargo is not installed: install Rust from https://rustup.rs and run 'make setup' again"
 }
 
 engine_answers() { docker version --format '{{.Server.Version}}' >/dev/null 2>&1; }
@@ -123,23 +123,23 @@ wait_for_engine() {
         sleep 0.2
     done
     root tail -n 20 "$DOCKER_LOG" >&2 || true
-    die "no container engine answered within a minute"
+    die "no container engine responded within a minute"
 }
 
 ensure_engine() {
     if engine_answers; then return 0; fi
     # An engine of somebody else's (DOCKER_HOST) is theirs to start.
-    [ -z "${DOCKER_HOST:-}" ] || die "nothing answers at DOCKER_HOST=$DOCKER_HOST"
+    [ -z "${DOCKER_HOST:-}" ] || die "no container engine responds at DOCKER_HOST=$DOCKER_HOST"
     root docker version >/dev/null 2>&1 || start_engine
     wait_for_engine
-    engine_answers || die "the engine runs, but $(id -un) may not use it: join the group 'docker' \
+    engine_answers || die "the engine is running, but $(id -un) has no permission to use it: join the group 'docker' \
 (sudo usermod -aG docker $(id -un), then log in again) or work as root"
 }
 
 # One that hangs still tells its version.
 check_engine() {
     timeout 30 docker info >/dev/null 2>&1 || [ $? != 124 ] ||
-        die "the container engine hangs: 'docker info' has no answer in 30 s. Start it anew; docs/operations.md has more"
+        die "the container engine is not responding: 'docker info' timed out after 30 s. Restart it; see docs/operations.md"
 }
 
 build_tools_of_tests() {

@@ -34,7 +34,7 @@ await() { local what=$1 end=$((SECONDS + 60)); shift; until "$@"; do [ $SECONDS 
 berth() { "$NEW/berth" "$@"; }
 are_voters() { [ "$(berth controller list --output json | grep -c '"reachable": true')" = 3 ]; }
 runs() { [ "$(berth task list --output json | grep -c '"lastStatus": "RUNNING"')" -ge 6 ]; }
-level_raises() { cat "$DIR"/controller-*.log | grep -c 'every controller understands what is new' || true; }
+level_raises() { cat "$DIR"/controller-*.log | grep -cE 'raised the feature level|every controller understands what is new' || true; }
 level_was_raised() { [ "$(level_raises)" -gt "$RAISED" ]; }
 
 # `controller PROGRAMS NUMBER`

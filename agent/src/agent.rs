@@ -180,12 +180,16 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         host.capabilities.extend([TASK_ENI, SHARED].map(str::to_owned));
     }
     if host.capabilities.iter().any(|one| one == SANDBOX) {
-        let tried =
-            if network.is_some() { pauses.try_sandbox().await } else { Err("tasks have no network".into()) };
+        let tried = if network.is_some() {
+            pauses.try_sandbox().await
+        } else {
+            Err("task networking is unavailable".into())
+        };
         if let Err(reason) = tried {
             tracing::warn!(
                 reason,
-                "tasks of Fargate get no sandbox on this host, though its engine has the runtime for it; check that runsc is from February 2025 or later"
+                "cannot sandbox Fargate tasks on this host although the runtime is installed; check that \
+                 runsc is from February 2025 or later"
             );
             host.capabilities.retain(|one| one != SANDBOX);
         }
@@ -195,7 +199,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     if opened.is_some() {
         match fault::check().await {
             Ok(()) => host.capabilities.push(fault::CAPABILITY.to_owned()),
-            Err(missing) => tracing::info!(missing, "tasks cannot inject faults on this host"),
+            Err(missing) => tracing::info!(missing, "fault injection is unavailable on this host"),
         }
     }
     let volumes =

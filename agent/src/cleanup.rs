@@ -105,7 +105,7 @@ impl Cleanup {
                 _ = ticks.tick() => {}
             }
             if let Err(error) = self.look().await {
-                tracing::debug!(error = %error, "cannot clean up now");
+                tracing::debug!(error = %error, "cleanup failed");
             }
         }
     }
@@ -157,7 +157,7 @@ impl Cleanup {
     fn tasks_with_files(&self) -> Vec<String> {
         let Some(files) = &self.parts.files else { return Vec::new() };
         files.tasks().unwrap_or_else(|error| {
-            tracing::warn!(error = %error, "cannot list the files of tasks");
+            tracing::warn!(error = %error, "cannot list task files");
             Vec::new()
         })
     }
@@ -234,7 +234,10 @@ impl Cleanup {
                 removed += 1;
                 tracing::info!(image = image.reference, "removed an unused image");
                 if let Err(error) = self.parts.images.forget(&image.reference).await {
-                    tracing::warn!(error = %berth_process::telemetry::chain(&error), "cannot forget an image");
+                    tracing::warn!(
+                        error = %berth_process::telemetry::chain(&error),
+                        "cannot remove an image from the ledger"
+                    );
                 }
             }
         }
@@ -249,7 +252,7 @@ fn go_on(removed: Result<(), Error>) -> Result<bool, Error> {
     match removed {
         Err(error @ Error::Unavailable(_)) => Err(error),
         Err(error) => {
-            tracing::info!(error = %error, "cannot remove something now");
+            tracing::info!(error = %error, "cannot remove a container or image");
             Ok(false)
         }
         Ok(()) => Ok(true),

@@ -100,7 +100,7 @@ impl Conduits {
             let call = this.call(client, request, slot);
             // A caller that has gone away is nothing to tell anybody of.
             if let Some(Err(status)) = token.run_until_cancelled(call).await {
-                tracing::debug!(error = %status, "a conduit was not opened");
+                tracing::debug!(error = %status, "cannot open an exec stream");
             }
             Ok::<(), Infallible>(())
         });
@@ -145,7 +145,7 @@ impl Conduits {
             Some(Target::StatFile(wanted)) => files::stat(&wanted.path, runtime, id).await,
             Some(Target::Dial(wanted)) => dial::run(wanted, runtime, id, inputs, outlet).await,
             Some(Target::Volume(_)) | None => {
-                Err(Broken::Failed("The instance's agent is too old for this.".to_owned()))
+                Err(Broken::Failed("The instance's agent is too old for this request.".to_owned()))
             }
         }
     }
@@ -157,10 +157,13 @@ impl Slot {
     fn take(requests: &Arc<Mutex<Requests>>, request_id: &str) -> Result<Self, String> {
         let mut known = requests.lock();
         if known.seen.iter().any(|seen| seen == request_id) {
-            return Err("It was asked for before, and is not done twice.".to_owned());
+            return Err("The request is a duplicate and was not run again.".to_owned());
         }
         if known.open >= limits::CONDUITS {
-            return Err(format!("{} are open on the instance, which is the most.", limits::CONDUITS));
+            return Err(format!(
+                "The instance has reached its limit of {} open exec streams.",
+                limits::CONDUITS
+            ));
         }
         known.open += 1;
         known.seen.push_back(request_id.to_owned());

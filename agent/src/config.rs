@@ -141,23 +141,23 @@ impl Config {
         let headers = self.log_collector_headers.metadata().err();
         let docker = docker_host::resolve(&self.docker_host, variable).err().filter(|_| !is_sim);
         let checks = [
-            (self.identity.as_os_str().is_empty(), "identity: the path of agent.json is needed".to_owned()),
-            (self.controllers.is_empty(), "controllers: at least one HOST:PORT is needed".to_owned()),
+            (self.identity.as_os_str().is_empty(), "identity: the path of agent.json is required".to_owned()),
+            (self.controllers.is_empty(), "controllers: at least one HOST:PORT is required".to_owned()),
             (!bad.is_empty(), format!("controllers: not HOST:PORT: {}", bad.join(", "))),
-            (!is_sim && self.data_dir.as_os_str().is_empty(), "data-dir: a directory is needed".to_owned()),
-            (!is_sim && self.zones.len() > 1, "zone: an instance is in one zone".to_owned()),
-            (!is_sim && self.sim_count != 1, "sim-count: only with runtime sim".to_owned()),
-            (self.sim_count == 0, "sim-count: at least 1".to_owned()),
-            (self.launch_concurrency == 0, "launch-concurrency: at least 1".to_owned()),
-            (self.pull_concurrency == 0, "pull-concurrency: at least 1".to_owned()),
+            (!is_sim && self.data_dir.as_os_str().is_empty(), "data-dir: a directory is required".to_owned()),
+            (!is_sim && self.zones.len() > 1, "zone: an instance can be in only one zone".to_owned()),
+            (!is_sim && self.sim_count != 1, "sim-count: requires runtime sim".to_owned()),
+            (self.sim_count == 0, "sim-count: must be at least 1".to_owned()),
+            (self.launch_concurrency == 0, "launch-concurrency: must be at least 1".to_owned()),
+            (self.pull_concurrency == 0, "pull-concurrency: must be at least 1".to_owned()),
             (!(1..=100).contains(&self.disk_pressure_percent), "disk-pressure-percent: 1 to 100".to_owned()),
-            (self.log_spool_mib == 0, "log-spool-mib: at least 1".to_owned()),
+            (self.log_spool_mib == 0, "log-spool-mib: must be at least 1".to_owned()),
             (docker.is_some(), docker.unwrap_or_default()),
             (headers.is_some(), format!("log-collector-headers: {}", headers.unwrap_or_default())),
-            (self.cluster.is_empty(), "cluster: a name is needed".to_owned()),
+            (self.cluster.is_empty(), "cluster: a name is required".to_owned()),
             (
                 self.region.as_deref().is_some_and(|region| !is_well_formed(region)),
-                "region: lower-case letters, digits and hyphens".to_owned(),
+                "region: must contain only lower-case letters, digits and hyphens".to_owned(),
             ),
         ];
         checks.into_iter().filter(|(is_wrong, _)| *is_wrong).map(|(_, mistake)| mistake).collect()

@@ -72,7 +72,7 @@ pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Op
     match try_open(dir, instance_id, entropy).await {
         Ok(opened) => Some(opened),
         Err(error) => {
-            tracing::info!(error, "tasks get no metadata and no credentials on this host");
+            tracing::info!(error, "the task metadata and credentials endpoint is unavailable on this host");
             None
         }
     }
@@ -110,7 +110,7 @@ async fn redirect_to(port: u16) -> Option<Redirect> {
     match Redirect::add(port).await {
         Ok(redirect) => Some(redirect),
         Err(error) => {
-            tracing::info!(error, "tasks find their endpoint at another port than ECS has");
+            tracing::info!(error, "the task endpoint is not on the standard ECS port");
             None
         }
     }

@@ -185,7 +185,7 @@ impl Loop {
     fn confirm(&mut self, confirmation: wire::StopConfirmation) {
         if confirmation.generation != self.generation {
             let (generation, ours) = (confirmation.generation, self.generation);
-            tracing::info!(generation, ours, "a stop confirmation for another manifest is void");
+            tracing::info!(generation, ours, "ignoring a stop confirmation for another manifest generation");
             return;
         }
         for id in confirmation.task_ids {
@@ -258,7 +258,7 @@ impl Loop {
     fn exited(&mut self, runtime_id: &str, exit: &Exit) {
         self.operator.note_end(runtime_id);
         let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() else { return };
-        tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container ended");
+        tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container exited");
         self.advance_with(&id, |task, _| task.exited(at, exit));
         // What it held may be what another waits for.
         self.admit_waiting();
@@ -282,7 +282,7 @@ impl Loop {
                 tracing::info!(
                     task = id,
                     runtime_id,
-                    "the ports chosen for a container were taken; choosing others"
+                    "a container's host ports are already in use; choosing others"
                 );
                 self.by_runtime_id.remove(&runtime_id);
                 self.advance_with(&id, |task, _| task.lost_ports(at));

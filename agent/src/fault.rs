@@ -67,7 +67,7 @@ pub(crate) async fn check() -> Result<(), String> {
         let observed = kernel::observe().await?;
         let all = [Subject::Latency, rules::TRIAL_PORT];
         let missing = all.into_iter().find(|subject| !observed.runs(*subject));
-        missing.map_or(Ok(()), |missing| Err(format!("{missing:?} was begun and is not there")))
+        missing.map_or(Ok(()), |missing| Err(format!("the test fault {missing:?} did not take effect")))
     };
     Namespace::New.run(trial).await
 }
@@ -95,7 +95,7 @@ impl Faults {
         } else {
             let holder = self.pauses.holder(&task.id).and_then(|holder| holder.pid);
             let process =
-                holder.ok_or_else(|| Refusal::Failed("the task has no network of its own".into()))?;
+                holder.ok_or_else(|| Refusal::Failed("the task has no network namespace".into()))?;
             Namespace::OfProcess(process)
         };
         let site = Site {
@@ -121,10 +121,7 @@ impl Faults {
                 Err(error) => {
                     // The same again says nothing new.
                     if error != told {
-                        tracing::info!(
-                            error,
-                            "cannot see whether tasks left faults in the network of this host"
-                        );
+                        tracing::info!(error, "cannot check the host's network for leftover injected faults");
                         told = error;
                     }
                     false
@@ -152,7 +149,7 @@ impl Faults {
         let steps = rules::sweep(&observed, is_wanted);
         if !steps.is_empty() {
             kernel::carry_out(&steps).await?;
-            tracing::info!("faults in the network of this host ended with their tasks");
+            tracing::info!("removed injected network faults of stopped tasks");
         }
         Ok(observed.chains.keys().any(|table| table.starts_with(&self.prefix)))
     }

@@ -47,8 +47,8 @@ pub fn driver_options(
     if encrypted && !found.options.iter().any(is_protected) {
         let id = volume.file_system_id();
         return Err(format!(
-            "file system {id} is to be encrypted in transit: give the agent its option xprtsec=tls or sec=krb5p, or \
-             {PROTECTED} when the network to {} is encrypted already",
+            "file system {id} requires encryption in transit: configure it on the agent with xprtsec=tls or \
+             sec=krb5p, or with {PROTECTED} if the network to {} is already encrypted",
             found.server
         ));
     }
@@ -75,7 +75,8 @@ fn find(volume: &ecs::EfsVolumeConfiguration, known: &FileSystems) -> Result<Fil
     }
     if id.starts_with(ID_PREFIX) || !point.is_empty() {
         return Err(format!(
-            "this host does not know file system {name}: start its agent with --file-system {name}=SERVER:/PATH"
+            "file system {name} is not configured on this host: start its agent with --file-system \
+             {name}=SERVER:/PATH"
         ));
     }
     Ok(FileSystem { server: id.to_owned(), path: "/".to_owned(), options: Vec::new() })
@@ -157,7 +158,7 @@ mod tests {
             (volume("fs-1", Some("/"), true, Some("fsap-2")), Ok((":/srv/app/", "nas", ",ro"))),
             (volume("fs-6", None, false, None), Ok((":/", "fd00::1", ""))),
             (volume("nas.example.com", Some("export"), false, None), Ok((":/export", "nas.example.com", ""))),
-            (volume("fs-1", None, true, None), Err("is to be encrypted in transit")),
+            (volume("fs-1", None, true, None), Err("requires encryption in transit")),
             (volume("fs-9", None, false, None), Err("--file-system fs-9=SERVER:/PATH")),
             (volume("fs-1", None, true, Some("fsap-3")), Err("--file-system fs-1/fsap-3=SERVER:/PATH")),
         ];

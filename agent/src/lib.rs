@@ -92,7 +92,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     let readiness = Readiness::new();
     let presence = Presence::new(config.sim_count, readiness.clone());
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
-    let ops_address = listen.local_addr().context("read the address of the operator's port")?;
+    let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let (scope, ready, watchdog) = (shutdown.clone(), readiness.clone(), Watchdog::start(&shutdown));
     shutdown.spawn(
         "ops",
@@ -116,7 +116,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         shutdown.wait_for_signal().await;
     }
     shutdown.drain(DRAIN).await.context("end")?;
-    anyhow::ensure!(!shutdown.failed(), "a part of the agent failed");
+    anyhow::ensure!(!shutdown.failed(), "an agent component failed");
     Ok(())
 }
 
@@ -124,7 +124,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
 pub async fn leave_host() -> Result<(), String> {
     network::remove_all().await?;
     if endpoint::is_served() {
-        tracing::info!("another agent of this host serves its tasks: their endpoint stays");
+        tracing::info!("another agent on this host is serving the task endpoint; leaving it in place");
     } else {
         endpoint::remove_left().await?;
         names::remove().await;
@@ -190,7 +190,7 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
             let store =
                 ledger::disk::Disk::open(&config.data_dir.join("ledger")).context("open the ledger")?;
             let endpoint = config.docker_host.clone();
-            info!(docker_host = endpoint, "containers run on this engine");
+            info!(docker_host = endpoint, "using the container engine");
             let (parent, docker_config) = (config.docker_cgroup_parent.clone(), config.docker_config.clone());
             let runtime: MakeRuntime = Box::new(move |id| {
                 Arc::new(

@@ -105,7 +105,7 @@ impl Logs {
         let listed = match self.runtime.list().await {
             Ok(listed) => listed,
             Err(error) => {
-                tracing::warn!(error = %error, "cannot see whose logs are to be sent");
+                tracing::warn!(error = %error, "cannot list the containers whose logs need shipping");
                 return;
             }
         };

@@ -14,7 +14,7 @@ fn main() -> anyhow::Result<ExitCode> {
     match arguments.next() {
         Some(first) if first == sandbox::COMMAND => return Ok(sandbox::run(arguments).into()),
         Some(first) if first == names::process::COMMAND => {
-            names::process::run(arguments).context("answer for names")?;
+            names::process::run(arguments).context("run the DNS resolver")?;
             return Ok(ExitCode::SUCCESS);
         }
         Some(first) if first == volume::tool::COMMAND => return Ok(volume::tool::run(arguments)),
@@ -43,7 +43,7 @@ async fn run() -> anyhow::Result<()> {
     if check {
         mistakes.extend(unknown.iter().map(|key| format!("{key}: unknown")));
     }
-    anyhow::ensure!(mistakes.is_empty(), "the configuration has mistakes:\n{}", mistakes.join("\n"));
+    anyhow::ensure!(mistakes.is_empty(), "invalid configuration:\n{}", mistakes.join("\n"));
     if print {
         use std::io::Write as _;
         let text = serde_json::to_string_pretty(&config).context("print the configuration")?;
@@ -61,7 +61,7 @@ async fn run() -> anyhow::Result<()> {
     })
     .context("set up telemetry")?;
     for key in unknown {
-        tracing::warn!(key, "the configuration file has a key that nothing knows");
+        tracing::warn!(key, "the configuration file has an unknown key");
     }
     berth_agent::run(config).await
 }

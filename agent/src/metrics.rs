@@ -67,7 +67,7 @@ impl Metrics {
         );
         registry.register_with_unit(
             "image_pull",
-            "Time to get an image",
+            "Time to pull an image",
             Unit::Seconds,
             metrics.pulls.clone(),
         );
@@ -76,40 +76,44 @@ impl Metrics {
             ("session_attempts", "Attempts to open a session with a controller", &metrics.session_attempts),
             (
                 "session_failures",
-                "Sessions that ended with an error or did not begin",
+                "Sessions that failed to open or ended with an error",
                 &metrics.session_failures,
             ),
             ("reports", "Task reports that controllers acknowledged", &metrics.reports),
-            ("manifests_refused", "Manifests that were refused", &metrics.manifests_refused),
+            ("manifests_refused", "Manifests that were rejected", &metrics.manifests_refused),
             ("containers_removed", "Dead containers that were removed", &metrics.containers_removed),
             ("images_removed", "Unused images that were removed", &metrics.images_removed),
             ("log_events", "Log events that were sent", &metrics.log_events),
-            ("log_events_dropped", "Log events that no buffer had room for", &metrics.log_events_dropped),
+            (
+                "log_events_dropped",
+                "Log events dropped because the buffer was full",
+                &metrics.log_events_dropped,
+            ),
             (
                 "collector_log_events",
-                "Log events that the collector of logs took",
+                "Log events accepted by the log collector",
                 &metrics.collector_log_events,
             ),
             (
                 "collector_log_events_refused",
-                "Log events that the collector of logs will never take",
+                "Log events permanently rejected by the log collector",
                 &metrics.collector_log_events_refused,
             ),
             (
                 "collector_log_events_lost",
-                "Log events that were gone before the collector of logs could take them",
+                "Log events dropped before the log collector accepted them",
                 &metrics.collector_log_events_lost,
             ),
-            ("log_pauses", "Times that a container was paused until its log was sent", &metrics.log_pauses),
+            ("log_pauses", "Times a container was paused until its logs were delivered", &metrics.log_pauses),
         ];
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
         registry.register("sessions", "Open sessions with controllers", metrics.sessions.clone());
         let paused = metrics.containers_paused.clone();
-        registry.register("containers_paused", "Containers that wait for their logs to be sent", paused);
+        registry.register("containers_paused", "Containers paused until their logs are delivered", paused);
         let generation = metrics.manifest_generation.clone();
-        registry.register("manifest_generation", "Generation of the manifest that is followed", generation);
+        registry.register("manifest_generation", "Generation of the current manifest", generation);
         metrics
     }
 

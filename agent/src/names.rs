@@ -134,7 +134,7 @@ impl Names {
                 child = self.begin().await;
                 if child.is_none() && !told {
                     tracing::info!(
-                        "another cluster's tasks, or another program, have the names of this host"
+                        "the DNS resolver's address is in use by another cluster or process on this host"
                     );
                     told = true;
                 }
@@ -201,7 +201,8 @@ impl Names {
         let (path, table) = (process::path(&self.folder), self.told.lock().encode_to_vec());
         let written = tokio::task::spawn_blocking(move || secret_file::write(&path, &table)).await;
         if let Err(error) = written.map_err(std::io::Error::other).flatten() {
-            tracing::debug!(%error, "names are not on disk: they will not be known before a controller answers");
+            tracing::debug!(%error, "cannot cache DNS records on disk; after a restart they are unavailable until a controller \
+                 responds");
         }
     }
 }

@@ -108,7 +108,7 @@ impl Network {
         match Self::try_open(folder, pauses, shutdown).await {
             Ok(network) => Some(Arc::new(network)),
             Err(error) => {
-                tracing::info!(error, "tasks get no addresses of their own on this host");
+                tracing::info!(error, "task networking (awsvpc) is unavailable on this host");
                 None
             }
         }
@@ -118,7 +118,7 @@ impl Network {
         let lock = lock::Lock::take()?;
         firewall::check().await?;
         let mut kernel =
-            Kernel::connect(shutdown).map_err(|error| format!("connect to the kernel: {error}"))?;
+            Kernel::connect(shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
         let public_key = kernel.identify(folder).await;
         Ok(Self {
             pauses,
@@ -164,7 +164,7 @@ impl Network {
                 // The same again says nothing new.
                 Err(error) if error == told => {}
                 Err(error) => {
-                    tracing::warn!(error, "the network of tasks is not as it should be");
+                    tracing::warn!(error, "cannot configure the task network");
                     told = error;
                 }
             }
@@ -176,7 +176,7 @@ impl Network {
         let fleet = match Fleet::from_message(message) {
             Ok(fleet) => fleet,
             Err(error) => {
-                tracing::warn!(error, "a controller says of the network what makes no sense");
+                tracing::warn!(error, "received an invalid network configuration from a controller");
                 return;
             }
         };
@@ -193,10 +193,14 @@ impl Network {
         }
         match &self.public_key {
             _ if was_encrypted && !encrypted => {
-                tracing::warn!("what tasks say to each other between hosts is encrypted no more");
+                tracing::warn!("task traffic between hosts is no longer encrypted");
             }
             Err(missing) if encrypted && !was_encrypted => {
-                tracing::warn!(missing, "tasks are cut off from other hosts, which speak encrypted");
+                tracing::warn!(
+                    missing,
+                    "tasks cannot reach other hosts: the task network requires encryption, which this host \
+                     cannot provide"
+                );
             }
             _ => {}
         }
@@ -321,7 +325,8 @@ impl State {
 pub(crate) async fn remove_all() -> Result<(), String> {
     let lock = lock::Lock::take()?;
     let shutdown = Shutdown::new();
-    let mut kernel = Kernel::connect(&shutdown).map_err(|error| format!("connect to the kernel: {error}"))?;
+    let mut kernel =
+        Kernel::connect(&shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
     let observed = kernel.observe().await?;
     let nothing = plan::Wanted { peers: Some(Vec::new()), ..plan::Wanted::default() };
     for step in plan::plan(&nothing, &observed) {

@@ -133,7 +133,7 @@ impl Pauses {
         self.runtime.start(&runtime_id).await.map_err(told)?;
         let found = self.runtime.inspect(&runtime_id).await.map_err(told)?;
         let found = found.filter(|found| found.status == Status::Running);
-        let pid = found.ok_or("its namespaces are gone as soon as they are made")?.pid;
+        let pid = found.ok_or("its namespaces disappeared right after they were created")?.pid;
         let holder = Holder { runtime_id, pid };
         self.change(&task.id, |pause| pause.holder = Some(holder.clone()));
         Ok(holder)
@@ -259,7 +259,7 @@ impl Pauses {
         }
         let host = self.runtime.host().await.map_err(told)?;
         let archive = image::archive(&host.cpu_architecture)
-            .ok_or_else(|| format!("there is no pause program for {}", host.cpu_architecture))?;
+            .ok_or_else(|| format!("there is no pause binary for {}", host.cpu_architecture))?;
         self.runtime.import(image::NAME, archive, image::PROGRAM).await.map_err(told)
     }
 

@@ -32,8 +32,8 @@ impl Presence {
         let open = self.open.fetch_add(1, Ordering::SeqCst) + 1;
         if open >= self.agents {
             let reason = match self.agents {
-                1 => format!("in session with {controller}"),
-                agents => format!("{agents} agents in session"),
+                1 => format!("connected to {controller}"),
+                agents => format!("{agents} agents connected"),
             };
             self.readiness.set_ready(true, reason);
         }
@@ -46,7 +46,7 @@ impl Presence {
 impl Drop for Open {
     fn drop(&mut self) {
         let open = self.0.open.fetch_sub(1, Ordering::SeqCst) - 1;
-        let reason = format!("{open} of {} agents in session; looking for a controller", self.0.agents);
+        let reason = format!("{open} of {} agents connected; looking for a controller", self.0.agents);
         self.0.readiness.set_ready(false, reason);
     }
 }

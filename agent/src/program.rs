@@ -21,7 +21,7 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Resul
         child.wait_with_output().await
     };
     let output = tokio::time::timeout(limits::QUESTION_TIMEOUT, talk).await;
-    let output = output.map_err(|_| format!("{}: it does not end", told()))?;
+    let output = output.map_err(|_| format!("{}: timed out", told()))?;
     let output = output.map_err(|error| format!("{}: {error}", told()))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

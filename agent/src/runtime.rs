@@ -67,7 +67,7 @@ pub mod label {
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
     /// The runtime does not answer: nothing is known of the outcome, and the operation is worth repeating.
-    #[error("the container runtime does not answer: {0}")]
+    #[error("the container runtime is not responding: {0}")]
     Unavailable(String),
     /// There is no such container, image or volume.
     #[error("{0}")]

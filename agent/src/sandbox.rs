@@ -94,7 +94,7 @@ impl Call {
         }
         // Without one, as in `runc --version`, there is nothing to add.
         let command = arguments.next().unwrap_or_default();
-        let command = command.into_string().map_err(|_| "the command is no text")?;
+        let command = command.into_string().map_err(|_| "the command is not valid UTF-8")?;
         Ok(Self { runsc, global, command, arguments: arguments.collect() })
     }
 
@@ -132,7 +132,7 @@ impl Call {
     fn bundle(&self) -> Result<PathBuf, String> {
         let log = self.global.iter().skip_while(|flag| *flag != "--log").nth(1);
         let bundle = log.and_then(|log| Path::new(log).parent()).map(Path::to_owned);
-        bundle.ok_or_else(|| "--log names no file in the folder of the container".to_owned())
+        bundle.ok_or_else(|| "--log must name a file in the container's directory".to_owned())
     }
 
     fn value_of(&self, flag: &str) -> Option<&OsString> {
@@ -157,7 +157,7 @@ impl Call {
     /// Makes a container in the sandbox of another, and its keeper.
     fn create_member(&self) -> Result<u8, String> {
         let pid_file = self.value_of("--pid-file").ok_or("--pid-file is missing")?;
-        let id = self.arguments.last().ok_or("the id of the container is missing")?;
+        let id = self.arguments.last().ok_or("the container id is missing")?;
         // `runsc` would write the process of the sandbox there.
         let others = self.arguments.iter().filter(|one| *one != "--pid-file" && *one != pid_file);
         let status = self.runsc("create").args(others).status();
@@ -166,7 +166,7 @@ impl Call {
             return Ok(code(status));
         }
         let bundle = self.bundle()?;
-        let told = |error: io::Error| format!("keep the container: {error}");
+        let told = |error: io::Error| format!("start the container's supervisor: {error}");
         let keeper = Command::new(std::env::current_exe().map_err(told)?)
             .args([COMMAND, PROGRAM])
             .arg(&self.runsc)
@@ -183,12 +183,12 @@ impl Call {
             }
             std::thread::sleep(LOOK.0);
         }
-        Err("keep the container: its keeper does not listen".to_owned())
+        Err("start the container's supervisor: it is not listening".to_owned())
     }
 
     /// Starts a container when that is asked for, and lives as long as it. It has the container's streams, and its folder as its own.
     fn keep(&self) -> Result<u8, String> {
-        let told = |error: io::Error| format!("keep a container: {error}");
+        let told = |error: io::Error| format!("supervise a container: {error}");
         let listener = UnixListener::bind(SOCKET).map_err(told)?;
         let (mut caller, _) = listener.accept().map_err(told)?;
         let mut order = [LEAVE];

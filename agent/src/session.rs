@@ -121,22 +121,22 @@ pub enum Error {
     #[error("{}", describe(.0))]
     Status(#[from] tonic::Status),
     /// No answer to the hello.
-    #[error("no welcome within {} s", limits::WELCOME_TIMEOUT.as_secs())]
+    #[error("the session handshake timed out after {} s", limits::WELCOME_TIMEOUT.as_secs())]
     NoWelcome,
     /// Something else instead of a welcome, or nothing.
-    #[error("the controller did not say welcome")]
+    #[error("the controller did not complete the session handshake")]
     NotWelcome,
     /// The stream came to its end.
     #[error("the controller ended the session")]
     Ended,
     /// No heartbeat for too long.
-    #[error("the controller has been silent for {silent_ms} ms")]
+    #[error("no heartbeat from the controller for {silent_ms} ms")]
     Silent {
         /// For how long.
         silent_ms: u128,
     },
     /// It does not take what it is sent.
-    #[error("the controller does not read")]
+    #[error("the controller is not reading messages")]
     Stuck,
 }
 
@@ -179,9 +179,13 @@ impl Session {
         let is_unknown_cluster =
             matches!(error, Error::Status(status) if status.code() == tonic::Code::NotFound);
         if is_unknown_cluster {
-            tracing::warn!(cluster, controller, error = %error, "the cluster does not exist yet; asking again");
+            tracing::warn!(cluster, controller, error = %error, "the cluster does not exist yet; retrying");
         } else {
-            tracing::info!(controller, error = %chain(error), "no session; containers keep running");
+            tracing::info!(
+                controller,
+                error = %chain(error),
+                "no controller session; containers keep running"
+            );
         }
     }
 

@@ -280,7 +280,7 @@ impl Task {
         let reason = if self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc {
             "The network interface of the task was lost: its pause container exited"
         } else {
-            "The namespaces that the containers of the task share were lost: its pause container exited"
+            "The task's shared namespaces were lost: its pause container exited"
         };
         self.begin_stopping(Some(ecs::TaskStopCode::EssentialContainerExited), reason.to_owned(), now_ms);
     }

@@ -114,7 +114,7 @@ impl TaskFiles {
     pub fn remove(&self, task_id: &str) {
         let folder = self.folder.join(task_id);
         if let Err(error) = fs::remove_dir_all(&folder) {
-            tracing::warn!(folder = %folder.display(), error = %error, "cannot remove the files of a task");
+            tracing::warn!(folder = %folder.display(), error = %error, "cannot remove a task's files");
         }
     }
 }

@@ -327,7 +327,7 @@ async fn a_conduit_is_opened_once_whichever_controllers_ask() {
     let (peer, _) = other.welcome().await;
     peer.send(open("r1", "t")).await;
     assert_eq!(other.output().await.request_id, "r1", "it calls back all the same");
-    assert_eq!(other.output().await.error, "It was asked for before, and is not done twice.");
+    assert_eq!(other.output().await.error, "The request is a duplicate and was not run again.");
 }
 
 #[tokio::test(start_paused = true)]

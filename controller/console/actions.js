@@ -30,8 +30,8 @@ export function RollBack({ service, revision = '', name = 'Roll back' }) {
   return html`<${Action} name=${name} to=${service.serviceName} act=${act}
     commands=${[berth(cluster, 'service', 'rollback', service.serviceName, ...(revision ? [short(revision)] : [])),
       isUnderWay && aws('ecs', 'StopServiceDeployment', stop)]}>
-    <p>${revision ? `Goes back to revision ${short(revision)}` : isUnderWay ? 'Stops the deployment that is under way and undoes it'
-      : 'Goes back to the last version that worked'}, with the images that it ran.</p>
+    <p>${revision ? `Rolls back to revision ${short(revision)}` : isUnderWay ? 'Stops the deployment in progress and rolls it back'
+      : 'Rolls back to the last successful revision'}, using the same image digests.</p>
   <//>`;
 }
 
@@ -43,7 +43,7 @@ export function Deploy({ service }) {
     commands=${[berth(request.cluster, 'service', 'update', service.serviceName, '--task-definition', definition, '--force-new-deployment'),
       aws('ecs', 'UpdateService', request)]}>
     <label>Task definition <input required autofocus value=${definition} onInput=${event => setDefinition(event.target.value)} /></label>
-    <p>All tasks are replaced, also when it is the same.</p>
+    <p>All tasks are replaced, even if the task definition is unchanged.</p>
   <//>`;
 }
 
@@ -52,7 +52,7 @@ export function Continue({ deployment, hook, service }) {
   const request = { serviceDeploymentArn: deployment.serviceDeploymentArn, hookId: hook.hookId, action: 'CONTINUE' };
   return html`<${Action} name="Continue" to="the deployment" act=${() => call('ecs.v1.ServiceDeployments/ContinueServiceDeployment', request)}
     commands=${[berth(clusterOf(service.serviceArn), 'service', 'continue', service.serviceName), aws('ecs', 'ContinueServiceDeployment', request)]}>
-    <p>It waits at ${hook.lifecycleStage?.replaceAll('_', ' ').toLowerCase()}.</p>
+    <p>The deployment is paused at ${hook.lifecycleStage?.replaceAll('_', ' ').toLowerCase()}.</p>
   <//>`;
 }
 
@@ -62,7 +62,7 @@ export function StopTask({ task }) {
   return html`<${Action} name="Stop" to=${`task ${brief(task.taskArn)}`} danger act=${() => call('ecs.v1.Tasks/StopTask', { ...request, reason: 'Stopped in the console' })}
     commands=${[berth(cluster, 'task', 'stop', request.task), aws('ecs', 'StopTask', request)]}>
     <p>Its containers get a SIGTERM, and 30 seconds unless the task definition says otherwise.
-      ${task.group?.startsWith('service:') && ' Its service starts another.'}</p>
+      ${task.group?.startsWith('service:') && ' Its service starts a replacement.'}</p>
   <//>`;
 }
 
@@ -74,7 +74,7 @@ export function Drain({ instance }) {
   return html`<${Action} name=${isDraining ? 'Activate' : 'Drain'} to=${`instance ${brief(id)}`}
     act=${() => call('ecs.v1.ContainerInstances/UpdateContainerInstancesState', request)}
     commands=${[berth(cluster, 'instance', isDraining ? 'activate' : 'drain', id), aws('ecs', 'UpdateContainerInstancesState', request)]}>
-    <p>${isDraining ? 'It takes tasks again.' : 'Tasks of services are started elsewhere and then stopped here; it takes no new ones.'}</p>
+    <p>${isDraining ? 'The instance accepts tasks again.' : 'Service tasks are replaced on other instances, then stopped here. No new tasks are placed on it.'}</p>
   <//>`;
 }
 
@@ -116,5 +116,5 @@ export function DeleteService({ service }) {
   return html`<${Action} name="Delete" to=${service.serviceName} danger act=${() => call('ecs.v1.Services/DeleteService', request)}
     done=${() => { location.hash = to('services'); }}
     commands=${[berth(request.cluster, 'service', 'delete', service.serviceName, '--force'), aws('ecs', 'DeleteService', request)]}>
-    <p>Its ${service.runningCount || 0} tasks are stopped. Its task definitions stay.</p><//>`;
+    <p>Its ${service.runningCount || 0} tasks are stopped. Its task definitions are not deleted.</p><//>`;
 }

@@ -12,7 +12,7 @@ let whenLoggedOut = () => {};
 /** A refusal, in the API's own words. */
 export class Refusal extends Error {
   constructor(status, { __type, message } = {}) {
-    super(message || `The controller answered with ${status}.`);
+    super(message || `The controller responded with ${status}.`);
     this.status = status;
     this.name = __type || 'Error';
     /** Another try may go well. */
@@ -30,7 +30,7 @@ export const now = () => (Date.now() + ahead_ms) / 1000;
 async function post(path, body, { signal, within = region } = {}) {
   const headers = { 'x-berth-console': '1', 'content-type': 'application/json', 'x-berth-region': within };
   const answer = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body), signal }).catch(error => {
-    throw signal?.aborted ? error : new Refusal(0, { __type: 'No answer', message: 'The controller cannot be reached.' });
+    throw signal?.aborted ? error : new Refusal(0, { __type: 'No response', message: 'The controller cannot be reached.' });
   });
   if (answer.ok) return answer;
   const refusal = new Refusal(answer.status, await answer.json().catch(() => ({})));

@@ -55,15 +55,15 @@ export function Kept({ taskDefinition, words }) {
     if (next.current === search) setState(change);
   };
   const { lines, isAll, isBusy, fault } = state;
-  return html`<section aria-label="What was kept">
-    ${!lines && html`<p><button type="button" disabled=${isBusy} onClick=${look}>Search all that was kept</button>
-      <span class="quiet"> in ${[...new Set(places.map(place => place.group))].join(', ')}, also of tasks that are gone</span></p>`}
+  return html`<section aria-label="Stored logs">
+    ${!lines && html`<p><button type="button" disabled=${isBusy} onClick=${look}>Search stored logs</button>
+      <span class="quiet"> in ${[...new Set(places.map(place => place.group))].join(', ')}, including stopped tasks</span></p>`}
     ${fault && html`<${Fault} fault=${fault} />`}
-    ${lines && html`<p role="status">${lines.length ? `${lines.length.toLocaleString('en')} kept lines have “${words}” in them, the newest first` : `No kept line has “${words}” in it.`}</p>
-      ${lines.length > 0 && html`<ol class="log" tabindex="0" aria-label="Kept lines">${lines.map(line => html`<li>
+    ${lines && html`<p role="status">${lines.length ? `${lines.length.toLocaleString('en')} stored lines contain “${words}”, newest first` : `No stored line contains “${words}”.`}</p>
+      ${lines.length > 0 && html`<ol class="log" tabindex="0" aria-label="Stored lines">${lines.map(line => html`<li>
         <time datetime=${new Date(line.timestamp).toISOString()}>${new Date(line.timestamp).toLocaleString()}</time>
         <span class="origin">${line.logStreamName}</span><span class="said">${line.message}</span></li>`)}</ol>`}
-      ${!isAll && html`<button type="button" disabled=${isBusy} onClick=${look}>Older ones</button>`}
+      ${!isAll && html`<button type="button" disabled=${isBusy} onClick=${look}>Load older lines</button>`}
       <p class="quiet"><code>aws logs filter-log-events --log-group-name ${quoted(places[0].group)} --filter-pattern ${quoted(`"${words}"`)}</code></p>`}
   </section>`;
 }

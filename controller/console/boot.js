@@ -4,6 +4,6 @@ const AGAIN_MS = 2000;
 
 addEventListener('load', () => {
   if ('begun' in document.documentElement.dataset) return;
-  document.body.textContent = 'A part of the console did not come. It is loaded again…';
+  document.body.textContent = 'Part of the console failed to load. Reloading…';
   setTimeout(() => location.reload(), AGAIN_MS);
 });

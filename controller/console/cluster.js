@@ -57,8 +57,8 @@ export function trouble(service) {
   const primary = service.deployments?.find(one => one.status === 'PRIMARY') || {};
   if (primary.rolloutState === 'FAILED') return 'FAILED';
   if (!isShort(service)) return '';
-  if (service.events?.[0]?.message.includes('unable to place')) return 'no room';
-  return primary.rolloutState !== 'IN_PROGRESS' || primary.lastFailureReason || service.lostCount ? 'too few' : '';
+  if (service.events?.[0]?.message.includes('unable to place')) return 'no capacity';
+  return primary.rolloutState !== 'IN_PROGRESS' || primary.lastFailureReason || service.lostCount ? 'degraded' : '';
 }
 
 const valueOf = (resources, name) => {

@@ -21,7 +21,7 @@ export function Definitions() {
   }, [], isDefinition);
   return html`<div class="head"><h1>Task definitions</h1><span class="buttons"><${Register} name="Register" to="a task definition" /></span></div>
     <${Loaded} from=${found}>${families => html`<${Table} label="Task definitions" rows=${families} id=${row => row.family}
-      empty="None is registered." columns=${[
+      empty="No task definitions are registered." columns=${[
         { name: 'Family', by: row => row.family, cell: row => html`<a href=${to('definition', row.family)}>${row.family}</a>` },
         { name: 'Newest', number: true, by: row => row.revision, cell: row => row.revision },
         { name: 'Active revisions', number: true, by: row => row.count, cell: row => row.count },
@@ -42,7 +42,7 @@ function Fields({ text, setText }) {
   try {
     definition = JSON.parse(text);
   } catch (fault) {
-    return html`<p class="quiet" role="status">The text is not JSON yet: ${fault.message}</p>`;
+    return html`<p class="quiet" role="status">Invalid JSON: ${fault.message}</p>`;
   }
   const container = definition.containerDefinitions?.[0];
   const port = container?.portMappings?.[0];
@@ -62,7 +62,7 @@ function Register({ name, to: what, from = EXAMPLE }) {
   return html`<${Action} name=${name} to=${what} act=${act} done=${done}
     commands=${['berth task-definition register -f FILE', 'aws ecs register-task-definition --cli-input-json file://FILE']}>
     <${Fields} text=${text} setText=${setText} />
-    <label>As AWS writes it <textarea class="code" rows="18" spellcheck=${false} autofocus value=${text}
+    <label>Task definition JSON <textarea class="code" rows="18" spellcheck=${false} autofocus value=${text}
       onInput=${event => setText(event.target.value)}></textarea></label><//>`;
 }
 
@@ -117,7 +117,7 @@ function difference(before, after) {
 function Difference({ before, after }) {
   const lines = difference(before.split('\n'), after.split('\n'));
   if (lines.every(([sign]) => sign === ' ')) return html`<p>They are the same.</p>`;
-  return html`<pre class="code" tabindex="0" aria-label="What differs">${lines.map(([sign, text]) => {
+  return html`<pre class="code" tabindex="0" aria-label="Differences">${lines.map(([sign, text]) => {
     const line = `${sign} ${text}\n`;
     return sign === '+' ? html`<ins>${line}</ins>` : sign === '-' ? html`<del>${line}</del>` : line;
   })}</pre>`;

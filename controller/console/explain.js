@@ -10,18 +10,18 @@ export function Explain({ cluster, subject }) {
   const answer = useData(() => call('scheduler.v1.Scheduler/Explain', { cluster, ...subject }), [cluster, JSON.stringify(subject)],
     change => change.kind === 'instance' || change.kind === 'task');
   const [kind, name] = Object.entries(subject)[0];
-  return html`<section aria-label="Why it is placed or not"><${Loaded} from=${answer}>${explained => html`
+  return html`<section aria-label="Placement explanation"><${Loaded} from=${answer}>${explained => html`
     <p>${explained.summary}</p>
     ${explained.groups?.length > 0 && html`<ul class="tags">${explained.groups.map(group => html`
       <li><b>${count(group.instances, 'instance')}</b> ${group.reason}</li>`)}</ul>`}
-    ${explained.queue && html`<p>${explained.queue.before || 0} before it in the queue, ${explained.queue.waiting || 0} waiting.</p>`}
+    ${explained.queue && html`<p>${explained.queue.before || 0} ahead of it in the queue, ${explained.queue.waiting || 0} waiting.</p>`}
     <${Table} label="Instances" rows=${explained.verdicts || []} id=${row => row.containerInstanceArn} columns=${[
       { name: 'Instance', by: row => row.containerInstanceArn, cell: row => html`
         <a href=${to('instances', { open: brief(row.containerInstanceArn) })}>${brief(row.containerInstanceArn)}</a>` },
       { name: 'Zone', by: row => row.availabilityZone, cell: row => row.availabilityZone },
-      { name: 'Answer', by: row => row.reasons?.length || 0, cell: row => row.reasons?.length
-        ? html`<${Status} of="no room" /> ${row.reasons.map(reason => reason.detail || reason.reason).join('; ')}`
-        : html`<${Status} of="OK" /> has room` },
+      { name: 'Result', by: row => row.reasons?.length || 0, cell: row => row.reasons?.length
+        ? html`<${Status} of="no capacity" /> ${row.reasons.map(reason => reason.detail || reason.reason).join('; ')}`
+        : html`<${Status} of="OK" /> has capacity` },
     ]} />
     <${Commands} commands=${[berth(cluster, kind, 'explain', name)]} />`}<//></section>`;
 }

@@ -48,19 +48,19 @@ export function Instances({ query }) {
           { name: 'Tasks', number: true, by: row => row.running.length, cell: row => row.running.length },
           { name: 'CPU', bar: true, by: row => row.reservedCpu / row.cpu, cell: row => html`
             <${Meter} name="CPU" unit="cpu" used=${row.usedCpu} reserved=${row.reservedCpu} of=${row.cpu} /> ${amount(row.reservedCpu, 'cpu')} of ${amount(row.cpu, 'cpu')}` },
-          { name: 'Full', number: true, by: fullness, cell: row => `${Math.round(100 * fullness(row))} %` },
+          { name: 'Reserved', number: true, by: fullness, cell: row => `${Math.round(100 * fullness(row))} %` },
           { name: 'Memory', bar: true, by: row => row.reservedMemory / row.memory, cell: row => html`
             <${Meter} name="Memory" used=${row.usedMemory} reserved=${row.reservedMemory} of=${row.memory} /> ${amount(row.reservedMemory)} of ${amount(row.memory)}` },
-          { name: 'Do', cell: row => html`<${Drain} instance=${row} />` },
+          { name: 'Actions', cell: row => html`<${Drain} instance=${row} />` },
         ]} />
-      <p class="quiet">Bars show what is reserved, and within it in a darker colour what is used.</p>
+      <p class="quiet">Bars show reservations, with usage in a darker colour.</p>
       <${Commands} commands=${['berth instance list', 'berth top']} />`;
   }}<//>`;
 }
 
 function OnHost({ host }) {
   const cluster = clusterOf(host.containerInstanceArn);
-  return html`<${Table} label="Tasks on this instance" rows=${host.running} id=${row => row.taskId} empty="No task runs here." columns=${[
+  return html`<${Table} label="Tasks on this instance" rows=${host.running} id=${row => row.taskId} empty="No running tasks." columns=${[
     { name: 'Task', cell: row => html`<a href=${to('task', cluster, row.taskId)}>${brief(row.taskId)}</a>` },
     { name: 'Service', by: row => row.service || '', cell: row => row.service && html`<a href=${to('service', cluster, row.service)}>${row.service}</a>` },
     { name: 'CPU used', number: true, by: row => row.usedCpuUnits || 0, cell: row => amount(row.usedCpuUnits, 'cpu') },

@@ -83,7 +83,7 @@ export function Log({ cluster, ids, taskDefinition, container = '', follow = tru
     <ol class="log" ref=${box} onScroll=${look} tabindex="0" aria-label="Log">
       ${found.slice(-SHOWN).map(line => html`<${Line} key=${line.id} line=${line} find=${wanted}
         origin=${isMany && `${brief(line.taskId)}/${line.container}`} />`)}
-      ${isRead && !found.length && html`<li class="quiet">${lines.length ? 'No line has that in it.' : 'Nothing was printed.'}</li>`}
+      ${isRead && !found.length && html`<li class="quiet">${lines.length ? 'No matching lines.' : 'No log output.'}</li>`}
     </ol>
     ${taskDefinition && html`<${Kept} taskDefinition=${taskDefinition} words=${words} />`}`;
 }
@@ -107,7 +107,7 @@ async function tasksToRead(cluster, serviceName) {
 export function ServiceLog({ cluster, name, find, onFind }) {
   const found = useData(() => tasksToRead(cluster, name), [cluster, name], change => change.kind === 'task' && change.service === name);
   return html`<${Loaded} from=${found}>${tasks => html`
-    ${tasks.length === MOST_TASKS && html`<p class="quiet">The log of ${MOST_TASKS} tasks; others have theirs on their own page.</p>`}
+    ${tasks.length === MOST_TASKS && html`<p class="quiet">Showing the logs of ${MOST_TASKS} tasks. See a task's page for the others.</p>`}
     <${Log} cluster=${cluster} ids=${tasks.map(task => short(task.taskArn))} taskDefinition=${tasks[0]?.taskDefinitionArn} find=${find} onFind=${onFind} />
     <${Commands} commands=${[berth(cluster, 'logs', '-f', `service/${name}`)]} />`}<//>`;
 }

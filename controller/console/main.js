@@ -77,7 +77,7 @@ function Frame({ who }) {
   };
   const out = () => logout().finally(() => location.reload());
   return html`
-    <a class="unseen" href="#main" onClick=${event => { event.preventDefault(); document.querySelector('main').focus(); }}>To the content</a>
+    <a class="unseen" href="#main" onClick=${event => { event.preventDefault(); document.querySelector('main').focus(); }}>Skip to content</a>
     <header>
       <a class="brand" href="#/">Berth</a>
       <${Search} />
@@ -93,7 +93,7 @@ function Frame({ who }) {
       <${Page} path=${rest} query=${query} /><//></main>`;
 }
 
-const Lost = () => html`<h1>There is no such page</h1><p><a href="#/">To the start</a></p>`;
+const Lost = () => html`<h1>Page not found</h1><p><a href="#/">Go to the overview</a></p>`;
 
 function Login({ entered, refused }) {
   const [fault, setFault] = useState(refused);
@@ -110,7 +110,7 @@ function Login({ entered, refused }) {
     <label>Secret access key <input type="password" autocomplete="current-password" required /></label>
     ${fault && html`<${Fault} fault=${fault} />`}
     <button class="primary">Log in</button>
-    <p class="quiet">Or, where the command line is set up:</p><${Commands} commands=${['berth console']} />
+    <p class="quiet">Or log in from the CLI:</p><${Commands} commands=${['berth console']} />
   </form></main>`;
 }
 

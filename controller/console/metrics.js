@@ -17,7 +17,7 @@ export function Chart({ title, metric, threshold }) {
     return answer.Datapoints.map(point => [point.Timestamp, point[statistic]]).sort((left, right) => left[0] - right[0]);
   }, [JSON.stringify(metric)], () => false, 6 * OFTEN_MS);
   return html`<figure><figcaption>${title}</figcaption><${Loaded} from=${found}>${points => {
-    if (!points.length) return html`<p class="quiet">Nothing was measured in the last ${HOURS} hours.</p>`;
+    if (!points.length) return html`<p class="quiet">No data points in the last ${HOURS} hours.</p>`;
     const most = Math.max(...points.map(([, value]) => value), threshold || 0) * 1.1 || 1;
     const begin = Math.min(points[0][0], now() - 600);
     const at = ([time, value]) => `${(WIDTH * (time - begin)) / (now() - begin)},${HEIGHT - (HEIGHT * value) / most}`;
@@ -37,14 +37,14 @@ export function ServiceMetrics({ cluster, name }) {
   const request = { ServiceNamespace: 'ecs', ResourceId: `service/${cluster}/${name}`, IncludeNotScaledActivities: true };
   const scaled = useData(async () => (await call('autoscaling.v1.ScalableTargets/DescribeScalingActivities', request)).ScalingActivities || [],
     [cluster, name], change => change.kind === 'service' && change.id === name);
-  return html`<div class="charts"><${Chart} title="CPU, per cent of what is reserved" metric=${metric('CPUUtilization')} />
-    <${Chart} title="Memory, per cent of what is reserved" metric=${metric('MemoryUtilization')} /></div>
+  return html`<div class="charts"><${Chart} title="CPU, % of reservation" metric=${metric('CPUUtilization')} />
+    <${Chart} title="Memory, % of reservation" metric=${metric('MemoryUtilization')} /></div>
     <h2>Scaling</h2><${Loaded} from=${scaled}>${activities => html`<${Table} label="Scaling activities" rows=${activities} id=${row => row.ActivityId}
-      empty="The number of tasks has not followed the load." columns=${[
-        { name: 'When', cell: row => html`<${Age} of=${row.StartTime} /> ago` },
+      empty="No scaling activities." columns=${[
+        { name: 'Time', cell: row => html`<${Age} of=${row.StartTime} /> ago` },
         { name: 'State', cell: row => html`<${Status} of=${row.StatusCode} />` },
-        { name: 'What', cell: row => html`<span class="text">${row.Description}</span>` },
-        { name: 'Why', cell: row => html`<span class="text">${row.Cause}</span>` },
+        { name: 'Message', cell: row => html`<span class="text">${row.Description}</span>` },
+        { name: 'Reason', cell: row => html`<span class="text">${row.Cause}</span>` },
       ]} />`}<//>
     <${Commands} commands=${[berth(cluster, 'service', 'scaling', name)]} />`;
 }

@@ -27,7 +27,7 @@ export const Controllers = () => html`<${List} title="Controllers" load=${async 
   id=${row => row.controllerId} commands=${['berth controller list']} columns=${[
     { name: 'Address', by: row => row.address, cell: row => row.address },
     { name: 'State', cell: row => html`<${Status} of=${!row.reachable ? 'unreachable' : row.leader ? 'leader' : 'follower'} />` },
-    { name: 'Votes', cell: row => row.voter ? 'yes' : 'not yet' },
+    { name: 'Voter', cell: row => row.voter ? 'yes' : 'not yet' },
     { name: 'Log entry', number: true, by: row => row.logIndex || 0, cell: row => row.logIndex?.toLocaleString('en') ?? '–' },
   ]} />`;
 
@@ -69,15 +69,15 @@ export function Events() {
   return html`<h1>Events</h1>${state.fault && html`<${Fault} fault=${state.fault} />`}
     ${!state.isRead && !state.fault && html`<p class="quiet" role="status">Loading…</p>`}
     ${state.isRead && html`<${Table} label="Events" rows=${state.events} id=${row => `${row.revision} ${row.resourceId} ${row.message}`} columns=${[
-      { name: 'When', cell: row => html`<${Age} of=${row.time} /> ago` },
+      { name: 'Time', cell: row => html`<${Age} of=${row.time} /> ago` },
       { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
-      { name: 'Of', by: row => row.service || row.resourceId, cell: row => html`<a href=${whose(row)}>${row.service || brief(row.resourceId)}</a>` },
-      { name: 'What', cell: row => html`<span class="text">${row.message}</span>` },
+      { name: 'Resource', by: row => row.service || row.resourceId, cell: row => html`<a href=${whose(row)}>${row.service || brief(row.resourceId)}</a>` },
+      { name: 'Message', cell: row => html`<span class="text">${row.message}</span>` },
     ]} />`}<${Commands} commands=${['berth events -f']} />`;
 }
 
 /** Names only: what they hold is for tasks, and for `berth` when somebody asks. */
-export const Names = () => html`<${List} title="Secrets and parameters" id=${row => row.arn} empty="There are none."
+export const Names = () => html`<${List} title="Secrets and parameters" id=${row => row.arn} empty="No secrets or parameters."
   commands=${['berth secret list', 'berth parameter list']} load=${async () => {
     const [secrets, parameters] = await Promise.all([
       all('secretsmanager.v1.Secrets/ListSecrets', {}, 'SecretList'), all('ssm.v1.Parameters/DescribeParameters', {}, 'Parameters')]);
@@ -87,7 +87,7 @@ export const Names = () => html`<${List} title="Secrets and parameters" id=${row
     { name: 'Name', by: row => row.name, cell: row => row.name },
     { name: 'Kind', by: row => row.kind, cell: row => row.kind },
     { name: 'Changed', by: row => -row.at, cell: row => row.at && html`<${Age} of=${row.at} /> ago` },
-    { name: 'About', cell: row => html`<span class="text">${row.about}</span>` },
+    { name: 'Description', cell: row => html`<span class="text">${row.about}</span>` },
   ]} />`;
 
 async function balancers() {
@@ -100,12 +100,12 @@ async function balancers() {
 const isHealthy = target => target.TargetHealth?.State === 'healthy';
 
 export const Balancers = () => html`<${List} title="Load balancers" load=${balancers} id=${row => row.LoadBalancerArn}
-  empty=${html`There is none: <code>berth service expose</code> makes one.`} commands=${['berth load-balancer list', 'aws elbv2 describe-load-balancers']}
+  empty=${html`No load balancers. Create one with <code>berth service create --expose</code>.`} commands=${['berth load-balancer list', 'aws elbv2 describe-load-balancers']}
   detail=${row => row.groups.map(group => html`<h2>${group.TargetGroupName}</h2><${Table} label=${group.TargetGroupName} rows=${group.targets}
     id=${one => `${one.Target.Id}:${one.Target.Port}`} empty="No target." columns=${[
       { name: 'Target', cell: one => `${one.Target.Id}:${one.Target.Port}` },
       { name: 'State', cell: one => html`<${Status} of=${one.TargetHealth.State} />` },
-      { name: 'Why', cell: one => one.TargetHealth.Description },
+      { name: 'Reason', cell: one => one.TargetHealth.Description },
     ]} />`)} columns=${[
     { name: 'Name', by: row => row.LoadBalancerName, cell: row => row.LoadBalancerName },
     { name: 'Type', by: row => row.Type, cell: row => row.Type },
@@ -119,12 +119,12 @@ const alarms = async () => {
 };
 
 export const Alarms = () => html`<${List} title="Alarms" load=${alarms} concerns=${change => change.kind === 'alarm'} id=${row => row.AlarmArn}
-  empty=${html`There is none: <code>berth alarm create</code> makes one.`} commands=${['berth alarm list', 'aws cloudwatch describe-alarms']}
+  empty=${html`No alarms. Create one with <code>berth alarm create</code>.`} commands=${['berth alarm list', 'aws cloudwatch describe-alarms']}
   detail=${row => row.MetricName ? html`<${Chart} title=${`${row.Namespace} ${row.MetricName}`} threshold=${row.Threshold} metric=${{
     Namespace: row.Namespace, MetricName: row.MetricName, Dimensions: row.Dimensions, Period: row.Period, Statistics: [row.Statistic || 'Average'] }} />`
     : html`<p>${row.AlarmRule || row.StateReason}</p>`} columns=${[
     { name: 'State', by: row => row.StateValue, cell: row => html`<${Status} of=${row.StateValue} />` },
     { name: 'Alarm', by: row => row.AlarmName, cell: row => row.AlarmName },
     { name: 'Since', cell: row => row.StateTransitionedTimestamp && html`<${Age} of=${row.StateTransitionedTimestamp} />` },
-    { name: 'Why', cell: row => html`<span class="text">${row.StateReason}</span>` },
+    { name: 'Reason', cell: row => html`<span class="text">${row.StateReason}</span>` },
   ]} />`;

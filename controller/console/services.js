@@ -55,8 +55,8 @@ function OfService({ service, cluster, name, concerned }) {
     return { running, failed: stopped.filter(isFailure) };
   }, [cluster, name], concerned);
   return html`<${Loaded} from=${found}>${({ running, failed }) => html`
-    <${TaskTable} tasks=${running} empty="No task runs." />
-    ${service.runningCount > running.length && html`<p>These are ${running.length} of ${service.runningCount}; <a href="#/tasks">Tasks</a> has all.</p>`}
+    <${TaskTable} tasks=${running} empty="No running tasks." />
+    ${service.runningCount > running.length && html`<p>Showing ${running.length} of ${service.runningCount}; see <a href="#/tasks">Tasks</a> for all.</p>`}
     <${Stopped} tasks=${failed} />`}<//>`;
 }
 
@@ -97,7 +97,7 @@ function Progress({ service }) {
   [arn], change => change.service === service.serviceName || change.id === service.serviceName);
   const deployment = found.data;
   if (!deployment || deployment.finishedAt) return null;
-  return html`<section class="progress" aria-label="Deployment under way"><${Deployment} deployment=${deployment} service=${service} /></section>`;
+  return html`<section class="progress" aria-label="Deployment in progress"><${Deployment} deployment=${deployment} service=${service} /></section>`;
 }
 
 function Deployment({ deployment, service }) {
@@ -112,8 +112,8 @@ function Deployment({ deployment, service }) {
     <td class="number">${of.requestedProductionTrafficWeight === undefined ? '–' : `${of.requestedProductionTrafficWeight} %`}</td>
     <td class="number">${of.requestedTestTrafficWeight === undefined ? '–' : `${of.requestedTestTrafficWeight} %`}</td></tr>`;
   return html`
-    <div class="head"><${Status} of=${deployment.status} /> <span>${running} of ${wanted} new tasks run, begun <${Age} of=${deployment.startedAt || deployment.createdAt} /> ago</span>
-      <progress max=${wanted || 1} value=${running} aria-label="New tasks that run"></progress></div>
+    <div class="head"><${Status} of=${deployment.status} /> <span>${running} of ${wanted} new tasks running, started <${Age} of=${deployment.startedAt || deployment.createdAt} /> ago</span>
+      <progress max=${wanted || 1} value=${running} aria-label="New tasks running"></progress></div>
     ${deployment.statusReason && html`<p>${deployment.statusReason}</p>`}
     ${at >= 0 && html`<ol class="stages">${stages.map((stage, index) => html`
       <li aria-current=${index === at ? 'step' : undefined} class=${index < at ? 'past' : ''}>${said(stage)}</li>`)}</ol>`}
@@ -124,7 +124,7 @@ function Deployment({ deployment, service }) {
     ${(deployment.lifecycleHookDetails || []).map(hook => html`<p>Hook at ${said(hook.lifecycleStage)}: <${Status} of=${hook.status} /> ${hook.reason}
       ${hook.status === 'AWAITING_ACTION' && html`<${Continue} deployment=${deployment} hook=${hook} service=${service} />`}</p>`)}
     ${deployment.firstFailure && html`<p class="fault">First failure: ${deployment.firstFailure.reason}</p>
-      ${deployment.firstFailure.lastLogLines?.length > 0 && html`<pre class="log" tabindex="0" aria-label="Its last lines">${deployment.firstFailure.lastLogLines.join('\n')}</pre>`}`}`;
+      ${deployment.firstFailure.lastLogLines?.length > 0 && html`<pre class="log" tabindex="0" aria-label="Last log lines">${deployment.firstFailure.lastLogLines.join('\n')}</pre>`}`}`;
 }
 
 function Deployments({ service }) {
@@ -138,16 +138,16 @@ function Deployments({ service }) {
     detail=${row => html`<${Deployment} deployment=${row} service=${service} />`} columns=${[
       { name: 'Deployment', cell: row => short(row.serviceDeploymentArn) },
       { name: 'State', by: row => row.status, cell: row => html`<${Status} of=${row.status} />` },
-      { name: 'Begun', by: row => row.createdAt, cell: row => html`<${Age} of=${row.createdAt} /> ago` },
-      { name: 'Took', cell: row => row.finishedAt ? duration(row.finishedAt - (row.startedAt || row.createdAt)) : '' },
-      { name: 'Why', cell: row => html`<span class="text">${row.statusReason}</span>` },
-      { name: 'Do', cell: row => row.status === 'SUCCESSFUL' && html`
-        <${RollBack} service=${service} revision=${row.targetServiceRevision.arn} name="Back to this version of" />` },
+      { name: 'Started', by: row => row.createdAt, cell: row => html`<${Age} of=${row.createdAt} /> ago` },
+      { name: 'Duration', cell: row => row.finishedAt ? duration(row.finishedAt - (row.startedAt || row.createdAt)) : '' },
+      { name: 'Reason', cell: row => html`<span class="text">${row.statusReason}</span>` },
+      { name: 'Actions', cell: row => row.status === 'SUCCESSFUL' && html`
+        <${RollBack} service=${service} revision=${row.targetServiceRevision.arn} name="Roll back to this revision of" />` },
     ]} />
     <${Commands} commands=${[berth(request.cluster, 'service', 'deployments', service.serviceName)]} />`}<//>`;
 }
 
 const Events = ({ service }) => html`<${Table} label="Events" rows=${service.events || []} id=${row => row.id} columns=${[
-  { name: 'When', cell: row => html`<${Age} of=${row.createdAt} /> ago` },
-  { name: 'What', cell: row => html`<span class="text">${row.message}</span>` },
+  { name: 'Time', cell: row => html`<${Age} of=${row.createdAt} /> ago` },
+  { name: 'Message', cell: row => html`<span class="text">${row.message}</span>` },
 ]} />`;

@@ -41,7 +41,7 @@ function problems({ services, hosts, controllers, alarms, pending }) {
   });
   const ofTasks = pending.map(task => ({
     id: task.taskArn, state: task.lastStatus, href: to('task', clusterOf(task.taskArn), short(task.taskArn)), name: brief(task.taskArn),
-    kind: 'Task', cluster: clusterOf(task.taskArn), explain: { task: short(task.taskArn) }, what: 'waits for a place or its image', why: task.group,
+    kind: 'Task', cluster: clusterOf(task.taskArn), explain: { task: short(task.taskArn) }, what: 'is waiting for capacity or its image', why: task.group,
   }));
   const ofHosts = hosts.filter(host => !host.agentConnected || host.healthStatus?.overallStatus === 'IMPAIRED').map(host => ({
     id: host.containerInstanceArn, state: host.agentConnected ? 'IMPAIRED' : 'disconnected', kind: 'Instance', name: brief(host.containerInstanceArn),
@@ -49,7 +49,7 @@ function problems({ services, hosts, controllers, alarms, pending }) {
     what: `${count(host.runningTasksCount || 0, 'task')} on it`, why: faultsOf(host) || `zone ${zoneOf(host)}`,
   }));
   const ofControllers = controllers.filter(one => !one.reachable).map(one => ({
-    id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'does not answer',
+    id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'is not responding',
   }));
   const ofAlarms = alarms.map(alarm => ({
     id: alarm.AlarmArn, state: 'ALARM', kind: 'Alarm', name: alarm.AlarmName, href: to('alarms'), what: alarm.StateReason,
@@ -62,14 +62,14 @@ export function Start() {
   return html`<${Loaded} from=${seen}>${data => {
     const wrong = problems(data);
     return html`
-      <div role="status"><h1>${wrong.length ? count(wrong.length, 'thing needs', 'things need') + ' a look' : 'Nothing is wrong now'}</h1></div>
-      ${wrong.length > 0 && html`<${Table} label="What is wrong" rows=${wrong} id=${row => row.id} called=${row => row.name}
+      <div role="status"><h1>${wrong.length ? count(wrong.length, 'problem needs', 'problems need') + ' attention' : 'No problems'}</h1></div>
+      ${wrong.length > 0 && html`<${Table} label="Problems" rows=${wrong} id=${row => row.id} called=${row => row.name}
         detail=${row => row.explain ? html`<${Explain} cluster=${row.cluster} subject=${row.explain} />` : html`<p>${row.what} ${row.why}</p>`}
         columns=${[
           { name: 'State', cell: row => html`<${Status} of=${row.state} />` },
-          { name: 'What', cell: row => html`<span class="quiet">${row.kind}</span> <a href=${row.href}>${row.name}</a>` },
-          { name: 'How', cell: row => row.what },
-          { name: 'Why', cell: row => html`<span class="text">${row.why}</span>` },
+          { name: 'Resource', cell: row => html`<span class="quiet">${row.kind}</span> <a href=${row.href}>${row.name}</a>` },
+          { name: 'Problem', cell: row => row.what },
+          { name: 'Reason', cell: row => html`<span class="text">${row.why}</span>` },
         ]} />`}
       <${Stopped} tasks=${alike(data.failed)} />
       <h2>Services</h2>
@@ -81,22 +81,22 @@ export function Start() {
 export const Stopped = ({ tasks, title = 'Tasks that failed in the last hour' }) => tasks.length > 0 && html`<h2>${title}</h2>
   <${Table} label=${title} rows=${tasks} id=${row => row.taskArn} detail=${row => html`<${LastLines} task=${row} />`} columns=${[
     { name: 'Task', cell: row => html`<a href=${to('task', clusterOf(row.taskArn), short(row.taskArn))}>${brief(row.taskArn)}</a>` },
-    { name: 'Of', by: row => row.group, cell: row => serviceOf(row)
+    { name: 'Group', by: row => row.group, cell: row => serviceOf(row)
       ? html`<a href=${to('service', clusterOf(row.taskArn), serviceOf(row))}>${serviceOf(row)}</a>` : short(row.taskDefinitionArn) },
     { name: 'Exit code', by: exitCodes, cell: exitCodes },
     { name: 'Reason', by: whyStopped, cell: row => html`<span class="text">${whyStopped(row)}</span>` },
-    tasks[0].times && { name: 'Times', number: true, by: row => row.times, cell: row => row.times },
+    tasks[0].times && { name: 'Count', number: true, by: row => row.times, cell: row => row.times },
     { name: 'Stopped', by: row => -row.stoppedAt, cell: row => html`<${Age} of=${row.stoppedAt} /> ago` },
   ].filter(Boolean)} />`;
 
 export const ServiceTable = ({ services, clusters = [] }) => html`<${Table} label="Services" rows=${services} id=${row => row.serviceArn}
-  empty=${html`There is no service: <code>berth service create</code> makes one.`} columns=${[
+  empty=${html`No services. Create one with <code>berth service create</code>.`} columns=${[
     { name: 'Service', by: row => row.serviceName,
       cell: row => html`<a href=${to('service', clusterOf(row.serviceArn), row.serviceName)}>${row.serviceName}</a>` },
     clusters.length > 1 && { name: 'Cluster', by: row => row.clusterArn, cell: row => clusterOf(row.serviceArn) },
     { name: 'Running', number: true, by: row => row.runningCount || 0, cell: row => `${row.runningCount || 0} of ${row.desiredCount || 0}` },
     { name: 'Deployment', by: rollout, cell: row => html`<${Status} of=${trouble(row) || rollout(row) || row.status} />` },
-    { name: 'Runs', by: row => row.taskDefinition, cell: row => short(row.taskDefinition) },
-    { name: 'Do', cell: row => html`<a href=${to('logs', clusterOf(row.serviceArn), { service: row.serviceName })}
+    { name: 'Task definition', by: row => row.taskDefinition, cell: row => short(row.taskDefinition) },
+    { name: 'Actions', cell: row => html`<a href=${to('logs', clusterOf(row.serviceArn), { service: row.serviceName })}
       aria-label=${`Logs of ${row.serviceName}`}>Logs</a> <${Scale} service=${row} /> <${RollBack} service=${row} />` },
   ].filter(Boolean)} />`;

@@ -24,7 +24,7 @@ async function everything() {
 export function Tasks() {
   const found = useData(everything, [], isTask, OFTEN_MS);
   return html`<h1>Tasks</h1><${Loaded} from=${found}>${({ running, failed }) => html`
-    <${Table} label="Running tasks" rows=${running} id=${row => row.taskId} empty="No task runs." columns=${[
+    <${Table} label="Running tasks" rows=${running} id=${row => row.taskId} empty="No running tasks." columns=${[
       { name: 'Task', cell: row => html`<a href=${to('task', row.cluster, row.taskId)}>${brief(row.taskId)}</a>` },
       { name: 'Service', by: row => row.service || '', cell: row => row.service
         && html`<a href=${to('service', row.cluster, row.service)}>${row.service}</a>` },
@@ -45,10 +45,10 @@ export const TaskTable = ({ tasks, empty }) => html`<${Table} label="Tasks" rows
     { name: 'Task', cell: row => html`<a href=${to('task', clusterOf(row.taskArn), short(row.taskArn))}>${brief(row.taskArn)}</a>` },
     { name: 'State', by: row => row.lastStatus, cell: row => html`<${Status} of=${row.lastStatus} />
       ${row.healthStatus === 'UNHEALTHY' && html` <${Status} of="UNHEALTHY" />`}` },
-    { name: 'Runs', by: row => row.taskDefinitionArn, cell: row => short(row.taskDefinitionArn) },
+    { name: 'Task definition', by: row => row.taskDefinitionArn, cell: row => short(row.taskDefinitionArn) },
     { name: 'Zone', by: row => row.availabilityZone, cell: row => row.availabilityZone },
     { name: 'Since', by: row => row.startedAt || row.createdAt, cell: row => html`<${Age} of=${row.startedAt || row.createdAt} />` },
-    { name: 'Do', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(row)} aria-label=${`Shell in ${brief(row.taskArn)}`}>Shell</a>` },
+    { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(row)} aria-label=${`Shell in ${brief(row.taskArn)}`}>Shell</a>` },
   ]} />`;
 
 const shell = (task, container = task.containers?.[0]?.name) => to('terminal', clusterOf(task.taskArn), short(task.taskArn), { container });
@@ -64,7 +64,7 @@ function About({ task }) {
 export function Task({ path: [cluster, id] }) {
   const found = useData(async () => {
     const answer = await call('ecs.v1.Tasks/DescribeTasks', { cluster, tasks: [id], include: ['TAGS'] });
-    if (!answer.tasks.length) throw new Error(`There is no task ${id} in cluster ${cluster}; stopped ones are forgotten after an hour.`);
+    if (!answer.tasks.length) throw new Error(`There is no task ${id} in cluster ${cluster}; stopped tasks are removed after an hour.`);
     return answer.tasks[0];
   }, [cluster, id], change => isTask(change) && change.id === id);
   return html`<${Loaded} from=${found}>${task => html`
@@ -80,11 +80,11 @@ export function Task({ path: [cluster, id] }) {
       { name: 'State', cell: row => html`<${Status} of=${row.lastStatus} /> ${row.exitCode === undefined ? '' : `exit code ${row.exitCode}`} ${row.reason}` },
       { name: 'Image', cell: row => row.image },
       { name: 'Ports', cell: row => (row.networkBindings || []).map(one => `${one.hostPort} → ${one.containerPort}`).join(', ') },
-      { name: 'Do', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(task, row.name)} aria-label=${`Shell in ${row.name}`}>Shell</a>` },
+      { name: 'Actions', cell: row => row.lastStatus === 'RUNNING' && html`<a href=${shell(task, row.name)} aria-label=${`Shell in ${row.name}`}>Shell</a>` },
     ]} />
     ${task.startedAt || task.lastStatus === 'STOPPED'
       ? html`<h2>Log</h2><${Log} cluster=${cluster} ids=${[id]} taskDefinition=${task.taskDefinitionArn} follow=${task.lastStatus !== 'STOPPED'} />`
-      : html`<h2>Why it waits</h2><${Explain} cluster=${cluster} subject=${{ task: id }} />`}
+      : html`<h2>Why it is pending</h2><${Explain} cluster=${cluster} subject=${{ task: id }} />`}
     <${Commands} commands=${[berth(cluster, 'task', 'describe', id), berth(cluster, 'logs', '-f', id)]} />`}<//>`;
 }
 

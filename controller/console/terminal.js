@@ -29,7 +29,7 @@ export function Terminal({ path: [cluster, task], query }) {
       const { exitCode, error } = JSON.parse(data);
       setState({ word: 'ended', error, exitCode });
     };
-    socket.onclose = () => setState(before => before.word === 'ended' ? before : { word: 'ended', error: 'The connection to the controller broke.' });
+    socket.onclose = () => setState(before => before.word === 'ended' ? before : { word: 'ended', error: 'The connection to the controller was lost.' });
     const typed = event => {
       // Tab is the container's, and there has to be a way out.
       if (event.ctrlKey && event.shiftKey && event.code === 'KeyX') return void box.current.focus();
@@ -74,12 +74,12 @@ export function Terminal({ path: [cluster, task], query }) {
     <p class="way"><a href="#/tasks">Tasks</a> / <a href=${to('task', cluster, task)}>${brief(task)}</a></p>
     <div class="head"><h1>Shell in ${query.container || brief(task)}</h1>
       <form onSubmit=${submit}><label>Command <input value=${attempt.command} onInput=${event => setAttempt({ ...attempt, command: event.target.value })} /></label>
-        <button>${state.word === 'ended' ? 'Start again' : 'Restart'}</button></form></div>
-    <p role="status">${state.error || (state.exitCode !== undefined ? `It ended with exit code ${state.exitCode}.` : state.word === 'open'
-      ? 'Everything that is typed goes to the container. Ctrl+Shift+X leaves it, and Enter goes back.' : 'Connecting…')}
-      ${state.error?.includes(NOT_ENABLED) && html` <button onClick=${() => again(true)}>Open it all the same</button>`}</p>
+        <button>${state.word === 'ended' ? 'Reconnect' : 'Restart'}</button></form></div>
+    <p role="status">${state.error || (state.exitCode !== undefined ? `Exited with code ${state.exitCode}.` : state.word === 'open'
+      ? 'All input goes to the container. Ctrl+Shift+X moves the focus out of the terminal, and Enter moves it back.' : 'Connecting…')}
+      ${state.error?.includes(NOT_ENABLED) && html` <button onClick=${() => again(true)}>Open anyway</button>`}</p>
     <div class="terminal" onClick=${() => getSelection().isCollapsed && field.current.focus()}>
       <pre ref=${box} role="log" tabindex="0" aria-label="Terminal" onKeyDown=${enter}></pre>
-      <textarea ref=${field} tabindex="-1" aria-label="What is typed into the terminal" autocapitalize="off" autocomplete="off" spellcheck=${false}></textarea></div>
+      <textarea ref=${field} tabindex="-1" aria-label="Terminal input" autocapitalize="off" autocomplete="off" spellcheck=${false}></textarea></div>
     <${Commands} commands=${[berth(cluster, 'exec', '-it', task, ...(query.container ? ['-c', query.container] : []), '--', ...attempt.command.split(/\s+/))]} />`;
 }

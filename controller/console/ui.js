@@ -110,7 +110,7 @@ export function Life() {
 }
 
 const GOOD = /^(RUNNING|ACTIVE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|steady|connected|healthy|leader|follower)$/;
-const BAD = /FAIL|UNHEALTHY|ALARM|IMPAIRED|lost|too few|no room|unreachable|disconnected|TIMED_OUT/i;
+const BAD = /FAIL|UNHEALTHY|ALARM|IMPAIRED|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;
@@ -207,6 +207,6 @@ export function Action({ name, to, act, commands, children, done, danger }) {
           <button class=${danger ? 'danger' : 'primary'} disabled=${state.isBusy}>${name}</button>
           <button type="button" onClick=${close}>Cancel</button>
         </div>
-        <details open><summary>The same by command</summary><${Commands} commands=${commands} /></details>
+        <details open><summary>Equivalent commands</summary><${Commands} commands=${commands} /></details>
       </form></dialog>`}`;
 }

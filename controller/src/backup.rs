@@ -84,7 +84,7 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus) {
         match written.unwrap_or_else(|ended| Err(io::Error::other(ended))) {
             Ok(path) => info!(path = %path.display(), "a backup was written"),
             Err(error) => {
-                warn!(dir = %schedule.dir.display(), %error, "no backup was written; trying again in a minute");
+                warn!(dir = %schedule.dir.display(), %error, "backup failed; retrying in a minute");
                 tokio::time::sleep(AGAIN).await;
             }
         }

@@ -38,7 +38,7 @@ pub(crate) fn wait_for_room(path: &Path, bytes: u64) {
     while let Some(space) = Space::of(path).ok().filter(|space| space.free < bytes + MARGIN) {
         if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
             let (path, free) = (path.display(), space.free);
-            tracing::error!(%path, free, "the disk is full: this controller waits until some of it is free");
+            tracing::error!(%path, free, "the disk is full; writes are paused until space is freed");
             told = Some(Instant::now());
         }
         std::thread::sleep(POLL);

@@ -46,7 +46,7 @@ pub(crate) fn join(
                 // Cancel-safe: the moment is kept outside.
                 () = silence(idle_max, &carried_at) => {
                     let minutes = idle_max.unwrap_or_default().as_secs() / 60;
-                    Some(Ok(over(format!("Nothing was typed or printed for {minutes} minutes."))))
+                    Some(Ok(over(format!("The session was idle for {minutes} minutes."))))
                 }
             };
             *carried_at.lock() = Instant::now();
@@ -127,7 +127,7 @@ mod tests {
         let mut joined = join(futures::stream::pending(), sender, outputs, Some(2 * minute));
         assert_eq!(joined.next().await.unwrap().unwrap().bytes, [1]);
         let last = joined.next().await.unwrap().unwrap();
-        assert_eq!(last.error, "Nothing was typed or printed for 2 minutes.");
+        assert_eq!(last.error, "The session was idle for 2 minutes.");
         assert_eq!(began.elapsed(), 3 * minute);
         assert!(joined.next().await.is_none());
     }

@@ -254,7 +254,7 @@ pub enum Error {
     #[error(transparent)]
     File(#[from] berth_process::config::Error),
     /// Values do not fit together.
-    #[error("the configuration has mistakes:\n{}", .0.join("\n"))]
+    #[error("invalid configuration:\n{}", .0.join("\n"))]
     Mistakes(Vec<String>),
 }
 
@@ -378,10 +378,11 @@ impl Config {
     fn mistakes(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
         if self.identity.as_os_str().is_empty() {
-            mistakes.push("--identity is missing: give the controller.json that `berth init` wrote".into());
+            mistakes
+                .push("--identity is missing: set it to the controller.json that `berth init` wrote".into());
         }
         if self.data_dir.as_os_str().is_empty() {
-            mistakes.push("--data-dir is missing: give a directory that survives a restart".into());
+            mistakes.push("--data-dir is missing: set it to a persistent directory".into());
         }
         if self.instance_lost_after.get() < Duration::from_secs(3) {
             let given = self.instance_lost_after;
@@ -392,18 +393,19 @@ impl Config {
         let bad = self.regions.iter().filter(|name| !Regions::may_list(name));
         mistakes.extend(bad.map(|name| {
             format!(
-                "--regions has {name:?}: a region is made of lower-case letters, digits and hyphens, or `*`"
+                "--regions has {name:?}: a region must be `*` or contain only lower-case letters, digits \
+                 and hyphens"
             )
         }));
         if self.registry.is_some() != self.registry_secret.is_some() {
-            mistakes.push("--registry and --registry-secret need each other".into());
+            mistakes.push("--registry and --registry-secret must be used together".into());
         }
         mistakes.extend(self.consensus().mistakes());
         mistakes.extend(self.addressing().err().map(|mistake| format!("task_network: {mistake}")));
         mistakes.extend(self.pool().err().map(|mistake| format!("traffic_addresses: {mistake}")));
         if self.advertise.is_empty() && self.listen.ip().is_unspecified() {
             mistakes.push(format!(
-                "--advertise is missing: others cannot reach this controller at {}",
+                "--advertise is missing: other hosts cannot reach this controller at {}",
                 self.listen
             ));
         }
@@ -426,7 +428,7 @@ impl Args {
         if check_config {
             mistakes.extend(unknown.iter().map(|key| format!("{key} is not a setting")));
         } else if !unknown.is_empty() {
-            tracing::warn!(keys = ?unknown, "the configuration file has settings that this build does not know");
+            tracing::warn!(keys = ?unknown, "the configuration file has unknown settings");
         }
         if !mistakes.is_empty() {
             return Err(Error::Mistakes(mistakes));

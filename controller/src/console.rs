@@ -110,7 +110,7 @@ impl Console {
     /// The region that a request is about.
     fn region(&self, name: Option<&str>) -> Result<Chosen, Fault> {
         let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(Chosen::default()) };
-        let unknown = || Fault::new("ClientException", format!("Region {name} is not served."));
+        let unknown = || Fault::new("ClientException", format!("Region {name} is not enabled."));
         self.regions.choose(name).ok_or_else(unknown)
     }
 

@@ -2,5 +2,5 @@
 
 /// There is nobody to ask right now: no leader, no majority, no agent. Nothing was changed; trying again may work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("The request cannot be carried out right now: {0}. Try again.")]
+#[error("The service is temporarily unavailable: {0}. Try again.")]
 pub struct Unavailable(pub String);

@@ -49,7 +49,7 @@ pub(crate) async fn run(
             continue;
         }
         begin();
-        tracing::info!(term, controller = %consensus.id(), "an epoch begins");
+        tracing::info!(term, controller = %consensus.id(), "leader epoch started");
         let epoch = shutdown.child();
         let reconcilers = Reconcilers::start(services::reconcilers(), &context, &epoch);
         current.send_replace(Some(reconcilers.clone()));
@@ -58,7 +58,7 @@ pub(crate) async fn run(
         epoch.spawn("webhooks", OnError::Shutdown, webhooks);
         let (proposer, clock) = (context.proposer.clone(), consensus.clock().clone());
         let telling = alarm_action::run(feed.clone(), proposer, web.clone(), clock, epoch.clone());
-        epoch.spawn("actions of alarms", OnError::Shutdown, telling);
+        epoch.spawn("alarm actions", OnError::Shutdown, telling);
         if let Some(issuer) = issuer.clone() {
             let issuing = issuer.run(feed.clone(), context.proposer.clone(), epoch.clone());
             epoch.spawn("certificates", OnError::Shutdown, issuing);
@@ -67,9 +67,9 @@ pub(crate) async fn run(
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);
-        tracing::info!(term, controller = %consensus.id(), "the epoch is over");
+        tracing::info!(term, controller = %consensus.id(), "leader epoch ended");
         if let Err(error) = epoch.drain(END_OF_EPOCH).await {
-            tracing::error!(%error, "reconcilers of an earlier term do not end");
+            tracing::error!(%error, "reconcilers of an earlier term have not stopped");
         }
         if over {
             return;

@@ -44,28 +44,24 @@ impl Collector for StateCollector {
         let whole = self.disk.as_ref().is_none_or(|disk| disk.mark().is_whole);
         let gauges = [
             ("berth_revision", "Revision of the state", count(view.revision())),
-            (
-                "berth_tasks_running",
-                "Tasks that run; a lost one counts until it has a successor",
-                running.into(),
-            ),
-            ("berth_tasks_pending", "Tasks on their way to RUNNING", pending.into()),
-            ("berth_tasks_lost", "Tasks on lost instances: nobody knows what became of them", lost.into()),
-            ("berth_tasks_stopped", "STOPPED tasks that are still kept", count(stopped)),
+            ("berth_tasks_running", "Running tasks; a lost task counts until it is replaced", running.into()),
+            ("berth_tasks_pending", "Tasks that are starting", pending.into()),
+            ("berth_tasks_lost", "Tasks on lost instances, whose status is unknown", lost.into()),
+            ("berth_tasks_stopped", "STOPPED tasks that are still retained", count(stopped)),
             (
                 "berth_container_instances_connected",
                 "Container instances that are not lost",
                 count(connected),
             ),
-            ("berth_agent_sessions", "Sessions of agents with this controller", count(self.sessions.len())),
+            ("berth_agent_sessions", "Agent sessions on this controller", count(self.sessions.len())),
             (
                 "berth_log_archive_whole",
-                "1 once this controller has all logs from before it voted",
+                "1 once this controller has copied all logs from before it became a voter",
                 whole.into(),
             ),
             (
                 "berth_log_archive_bytes",
-                "What the archive of logs takes on the disk here",
+                "Disk space used by the log archive on this controller",
                 count(self.disk.as_ref().map_or(0, Disk::bytes)),
             ),
         ];

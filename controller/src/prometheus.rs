@@ -47,11 +47,11 @@ pub(crate) struct Sample {
 /// Why a message cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unreadable {
-    #[error("it is not packed with snappy: {0}")]
+    #[error("invalid snappy compression: {0}")]
     Snappy(#[from] snap::Error),
-    #[error("it is no WriteRequest: {0}")]
+    #[error("invalid WriteRequest: {0}")]
     Message(#[from] prost::DecodeError),
-    #[error("it would be larger than {0} bytes")]
+    #[error("the decompressed size exceeds {0} bytes")]
     TooLarge(usize),
 }
 

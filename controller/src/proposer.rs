@@ -35,19 +35,19 @@ pub enum ProposeError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// It may have been carried out, or be carried out later, or never.
-    #[error("the outcome is unknown: no answer came in time")]
+    #[error("the outcome is unknown: the request timed out")]
     Unknown,
     /// It was not proposed: there was no leader to take it before the time was over.
-    #[error("no controller leads at the moment")]
+    #[error("the cluster has no leader")]
     NoLeader,
     /// It was not proposed: too many proposals are under way.
-    #[error("too many proposals are under way")]
+    #[error("too many proposals are in progress")]
     Overloaded,
     /// It was not proposed: a controller may not understand it.
-    #[error("some controllers of this cluster are of an older version, which does not know this")]
+    #[error("some controllers run an older version that does not support this feature")]
     TooNew,
     /// It was not proposed: it is too large.
-    #[error("the command has {bytes} bytes, {PROPOSAL_BYTES} are allowed")]
+    #[error("the command is {bytes} bytes; the limit is {PROPOSAL_BYTES}")]
     TooLarge {
         /// Its encoded size.
         bytes: usize,
@@ -83,7 +83,7 @@ impl Proposer {
         // The outcome is known; if this controller is slow to see it, the answer does not wait for ever.
         let seen = tokio::time::timeout_at(deadline, self.consensus.feed().wait_for_revision(revision)).await;
         if !matches!(seen, Ok(Ok(_))) {
-            debug!(revision, "answering for a revision that this controller has not reached");
+            debug!(revision, "responding before this controller has applied the revision");
         }
         Ok((revision, reply?))
     }
@@ -140,7 +140,7 @@ impl Proposer {
                     Err(Refusal::NotProposed) => ProposeError::NoLeader,
                     Err(Refusal::Overloaded) => ProposeError::Overloaded,
                 };
-                debug!(leader = %leader.id, %failure, "a command is proposed again");
+                debug!(leader = %leader.id, %failure, "retrying a proposal");
             }
             let pause = Instant::now() + backoff.next_delay();
             wait_for_change(&mut leadership, pause.min(deadline)).await;

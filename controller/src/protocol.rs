@@ -219,9 +219,19 @@ async fn serve(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Respo
         Ok(response) => response,
         Err(fault) => {
             if fault.status().is_server_error() {
-                warn!(request_id = %id, exception = fault.name, error = fault.message, "a call was not answered");
+                warn!(
+                    request_id = %id,
+                    exception = fault.name,
+                    error = fault.message,
+                    "a request got no response"
+                );
             } else {
-                debug!(request_id = %id, exception = fault.name, error = fault.message, "a call was refused");
+                debug!(
+                    request_id = %id,
+                    exception = fault.name,
+                    error = fault.message,
+                    "a request was rejected"
+                );
             }
             codec.fault(&fault, &id)
         }

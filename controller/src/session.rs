@@ -243,11 +243,11 @@ impl Sessions {
     ) -> Result<Outbound, Status> {
         if self.registry.len() >= SESSIONS {
             return Err(Status::resource_exhausted(format!(
-                "this controller holds {SESSIONS} sessions; try another"
+                "this controller has reached its limit of {SESSIONS} sessions; try another"
             )));
         }
         if self.consensus.leadership().borrow().leader.is_none() || self.is_cut_off.load(Ordering::Relaxed) {
-            return Err(Status::unavailable("this controller knows no leader; try another"));
+            return Err(Status::unavailable("this controller has no leader; try another"));
         }
         let hello = first_message(&mut inbound).await?;
         proven.check(&hello.container_instance_id)?;
@@ -318,10 +318,10 @@ impl Agents for Sessions {
 async fn first_message(inbound: &mut Streaming<pb::AgentMessage>) -> Result<pb::Hello, Status> {
     let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message())
         .await
-        .map_err(|_| Status::deadline_exceeded("a session begins with a hello, and none came"))??;
+        .map_err(|_| Status::deadline_exceeded("the session handshake timed out: no hello was received"))??;
     match first.and_then(|message| message.message) {
         Some(agent_message::Message::Hello(hello)) => Ok(hello),
-        _ => Err(Status::invalid_argument("a session begins with a hello")),
+        _ => Err(Status::invalid_argument("the first message of a session must be a hello")),
     }
 }
 

@@ -107,10 +107,10 @@ pub enum Error {
     #[error(transparent)]
     Api(#[from] api::Error),
     /// The cluster cannot be begun.
-    #[error("cannot begin the cluster")]
+    #[error("cannot bootstrap the cluster")]
     Bootstrap(#[source] MembershipError),
     /// What a new cluster is born with cannot be written.
-    #[error("cannot write what a new cluster is born with")]
+    #[error("cannot write the initial state of the new cluster")]
     Birth(#[source] ProposeError),
     /// The identity has no usable sealing key.
     #[error("cannot use the sealing key of the identity file")]
@@ -119,7 +119,7 @@ pub enum Error {
     #[error(transparent)]
     AcmeBinding(#[from] acme::BindingError),
     /// The authorities of webhooks cannot be read.
-    #[error("cannot trust the authorities in {path}, which --webhook-ca names")]
+    #[error("cannot load the CA certificates in {path} (--webhook-ca)")]
     WebhookCa {
         /// The file.
         path: std::path::PathBuf,
@@ -233,7 +233,7 @@ fn origin(config: &Config, identity: &ClusterIdentity) -> Origin {
 
 async fn end_within(time: Duration, scope: &Shutdown) {
     if let Err(error) = scope.drain(time).await {
-        tracing::warn!(%error, "not everything ended in time");
+        tracing::warn!(%error, "shutdown timed out");
     }
 }
 
@@ -412,7 +412,7 @@ impl Assembled {
         let clock = || consensus.clock().clone();
         until("metrics", Box::pin(store::metrics::keep(self.metrics.clone(), clock())));
         until(
-            "metric copies",
+            "metric replication",
             Box::pin(store::metrics::fill(self.metrics.clone(), consensus.clone(), clock())),
         );
         if let Some(url) = self.remote_write {
@@ -427,8 +427,8 @@ impl Assembled {
         until("minutes", Box::pin(looking));
         until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
         until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
-        until("keys for tokens", Box::pin(self.proxies.clone().follow_key_sets()));
-        until("beats of proxies", Box::pin(heartbeat::report(self.proxies.clone(), self.heard.clone())));
+        until("JWKS refresh", Box::pin(self.proxies.clone().follow_key_sets()));
+        until("proxy heartbeats", Box::pin(heartbeat::report(self.proxies.clone(), self.heard.clone())));
         until(
             "liveness",
             Box::pin(session::liveness::report(
@@ -440,7 +440,7 @@ impl Assembled {
         );
         if let Some(disk) = self.disk {
             let (archive, entropy) = (self.archive, self.context.entropy.clone());
-            until("log copies", Box::pin(logs::fill(disk.clone(), archive, entropy)));
+            until("log replication", Box::pin(logs::fill(disk.clone(), archive, entropy)));
             let sweep = logs::sweep(disk, consensus.clone());
             until("log sweep", Box::pin(sweep));
         }
@@ -465,7 +465,7 @@ async fn note_key_use(usage: Usage, proposer: Proposer) {
             continue;
         }
         if let Err(error) = proposer.propose(Command::NoteKeyUse(news)).await {
-            tracing::debug!(%error, "the last use of keys was not recorded");
+            tracing::debug!(%error, "cannot record when access keys were last used");
         }
     }
 }

@@ -148,8 +148,9 @@ impl Proxies {
     /// What a proxy proves itself to others with: a certificate of its own, for this session and until the next.
     fn passage(&self, port: u32) -> Option<pb::Passage> {
         let issued = self.authority.issue_for_proxy();
-        let Certificate { certificate_pem, key_pem } =
-            issued.inspect_err(|error| tracing::error!(%error, "a proxy gets no certificate")).ok()?;
+        let Certificate { certificate_pem, key_pem } = issued
+            .inspect_err(|error| tracing::error!(%error, "cannot issue a certificate for a proxy"))
+            .ok()?;
         Some(pb::Passage {
             port,
             name: PROXY_NAME.to_owned(),
@@ -220,13 +221,13 @@ impl Proxies {
                     // Cancel-safe: it is polled in place.
                     changed = &mut changed => match changed {
                         Ok(()) => break,
-                        Err(_) => return "this controller ends",
+                        Err(_) => return "this controller is shutting down",
                     },
                     // Cancel-safe: a message that was not returned stays in the stream.
                     report = reports.message() => match report {
                         Ok(Some(report)) => self.note(region.as_ref(), id, report),
                         Ok(None) => return "the proxy closed it",
-                        Err(_) => return "the connection broke",
+                        Err(_) => return "the connection was lost",
                     },
                 }
             }
@@ -271,14 +272,15 @@ impl ProxiesService for Proxies {
         let principal = request.extensions().get::<Principal>();
         let has_keys = principal.is_some_and(|principal| principal.role == Role::Proxy);
         let mut reports = request.into_inner();
-        let first = timeout(HELLO_TIMEOUT, reports.message())
-            .await
-            .map_err(|_| Status::deadline_exceeded("a session begins with a report, and none came"))??;
+        let first = timeout(HELLO_TIMEOUT, reports.message()).await.map_err(|_| {
+            Status::deadline_exceeded("the session handshake timed out: no report was received")
+        })??;
         let first = first.filter(|report| (1..=64).contains(&report.proxy_id.len()));
-        let first = first.ok_or_else(|| Status::invalid_argument("a session begins with a report"))?;
+        let first = first
+            .ok_or_else(|| Status::invalid_argument("the first message of a session must be a report"))?;
         if self.live.lock().len() >= PROXIES {
             return Err(Status::resource_exhausted(
-                "this controller has as many proxies as it may; try another",
+                "this controller has reached its limit of proxy sessions; try another",
             ));
         }
         // What is older than what the proxy was told elsewhere must not be told here.
@@ -289,11 +291,11 @@ impl ProxiesService for Proxies {
         let (proxies, scope) = (self.clone(), self.scope.lock().clone());
         let token = scope.token().clone();
         scope.spawn("proxy session", OnError::Log, async move {
-            tracing::info!(proxy = id, host, has_certificates = has_keys, "a proxy's session began");
+            tracing::info!(proxy = id, host, has_certificates = has_keys, "a proxy's session started");
             let ended = token
                 .run_until_cancelled(proxies.hold((region, &id, &host), (level, has_keys), reports, sender))
                 .await;
-            let reason = ended.unwrap_or("this controller lets it go");
+            let reason = ended.unwrap_or("this controller closed it");
             tracing::info!(proxy = id, reason, "a proxy's session ended");
             proxies.part(&id);
             Ok::<(), std::convert::Infallible>(())

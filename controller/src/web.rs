@@ -11,13 +11,13 @@ use crate::limits::{WEB_ANSWER_BYTES, WEB_TIMEOUT};
 /// Why a URL could not be asked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("it is not an http or https URL of a host")]
+    #[error("it is not an http or https URL with a host")]
     Url,
     #[error("cannot connect")]
     Connect(#[source] std::io::Error),
-    #[error("the connection broke")]
+    #[error("the connection was lost")]
     Http(#[from] hyper::Error),
-    #[error("the answer cannot be read: {0}")]
+    #[error("cannot read the response: {0}")]
     Body(String),
     #[error("no response within {WEB_TIMEOUT:?}")]
     Timeout,

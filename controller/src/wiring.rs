@@ -161,7 +161,7 @@ impl api::Membership for Members {
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError> {
         let id = ControllerId::from(controller_id);
         let leader = self.0.leadership().borrow().leader.clone();
-        let leader = leader.ok_or_else(|| Unavailable("no controller leads".into()))?;
+        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
         if leader.id == self.0.id() {
             return self.0.remove(id).await.map_err(|error| match error {
                 MembershipError::Unknown(_) => RemoveError::Unknown(controller_id),
@@ -219,7 +219,7 @@ impl api::Reconcilers for Reconciling {
             return Ok(reconcilers);
         }
         let leader = self.consensus.leadership().borrow().leader.clone();
-        let leader = leader.ok_or_else(|| Unavailable("no controller leads".into()))?;
+        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
         let mut leader = self.consensus.peer_at(&leader.address);
         let answer =
             tokio::time::timeout(PEER_TIMEOUT, leader.list_reconcilers(admin::ListReconcilersRequest {}))
@@ -227,7 +227,7 @@ impl api::Reconcilers for Reconciling {
         match answer {
             Ok(Ok(answer)) => Ok(answer.into_inner().reconcilers),
             Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
-            Err(_elapsed) => Err(Unavailable("the leader does not answer".into())),
+            Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
         }
     }
 }
@@ -277,7 +277,7 @@ impl PeerSessions for PeerDoor {
     async fn read_logs(&self, request: agent::OpenLogs) -> Result<PeerLogStream, Status> {
         let task = request.task_id.parse().map_err(|_| Status::invalid_argument("not a task id"))?;
         let view = self.reconciling.consensus.view();
-        let task = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task here"))?;
+        let task = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task"))?;
         let stream = self.sessions.logs().open(task.instance, request);
         stream.map(chunks).map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -310,14 +310,13 @@ impl PeerSessions for PeerDoor {
 
     async fn resume_channel(&self, session_id: &str, line: Line) -> Result<(), Status> {
         let resumed = self.channels.resume(session_id, line).await;
-        resumed.map_err(|_| Status::not_found("the session does not go on here"))
+        resumed.map_err(|_| Status::not_found("the session is not on this controller"))
     }
 
     async fn read_usage(&self, question: agent::ReadUsage) -> Result<agent::Usage, Status> {
         let task = question.task_id.parse().map_err(|_| Status::invalid_argument("not a task id"))?;
         let view = self.reconciling.consensus.view();
-        let instance =
-            view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task here"))?.instance;
+        let instance = view.task_anywhere(task).ok_or_else(|| Status::not_found("no such task"))?.instance;
         let answer = self.sessions.usage().ask(instance, question).await;
         answer.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -325,11 +324,11 @@ impl PeerSessions for PeerDoor {
     fn list_task_samples(&self) -> Result<agent::TaskSamples, Status> {
         let leads = self.reconciling.consensus.leadership().borrow().is_leader;
         let samples = || agent::TaskSamples { tasks: self.sessions.samples().all(), host: None };
-        leads.then(samples).ok_or_else(|| Status::unavailable("this controller does not lead"))
+        leads.then(samples).ok_or_else(|| Status::unavailable("this controller is not the leader"))
     }
 
     async fn list_reconcilers(&self) -> Result<Vec<admin::Reconciler>, Status> {
-        self.reconciling.here().ok_or_else(|| Status::unavailable("this controller does not lead"))
+        self.reconciling.here().ok_or_else(|| Status::unavailable("this controller is not the leader"))
     }
 
     async fn store_logs(&self, request: peer::StoreLogsRequest) -> Result<(), Status> {
@@ -390,7 +389,7 @@ impl api::LogSource for LogStreams {
                 return Ok(stream.into_inner().boxed());
             }
         }
-        Err(Unavailable("the agent that runs the task is connected to no controller".into()))
+        Err(Unavailable("the task's agent is not connected to any controller".into()))
     }
 }
 
@@ -430,12 +429,12 @@ impl api::UsageSource for Usages {
                 return Ok(answer.into_inner());
             }
         }
-        Err(Unavailable("the agent that runs the task is connected to no controller".into()))
+        Err(Unavailable("the task's agent is not connected to any controller".into()))
     }
 
     async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable> {
         let leader = self.consensus.leadership().borrow().leader.clone();
-        let leader = leader.ok_or_else(|| Unavailable("no controller leads".into()))?;
+        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
         if leader.id == self.consensus.id() {
             return Ok(self.sessions.samples().all());
         }
@@ -444,7 +443,7 @@ impl api::UsageSource for Usages {
         match tokio::time::timeout(PEER_TIMEOUT, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().tasks),
             Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
-            Err(_elapsed) => Err(Unavailable("the leader does not answer".into())),
+            Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
         }
     }
 }

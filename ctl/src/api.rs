@@ -232,7 +232,7 @@ pub(crate) async fn whole_instance_ids(session: &Session, ids: &[String]) -> Res
         return Ok(ids);
     }
     let known = instance_arns(session, None).await?;
-    whole_ids(&ids, &known, "container instance", "`berth instance list` shows those of the cluster")
+    whole_ids(&ids, &known, "container instance", "`berth instance list` shows the instances of the cluster")
 }
 
 fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Result<Vec<String>, Failure> {
@@ -247,7 +247,7 @@ fn whole_ids(ids: &[String], known: &[String], what: &str, remedy: &str) -> Resu
         match (fits.next(), fits.next()) {
             (Some(one), None) => Ok(one.to_owned()),
             (Some(_), Some(_)) => Err(Failure::refused(format!("more than one {what} begins with `{id}`"))
-                .hint("give more of its digits")),
+                .hint("use a longer ID prefix")),
             (None, _) => Err(Failure::refused(format!("no {what} begins with `{id}`")).hint(remedy)),
         }
     };

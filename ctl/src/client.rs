@@ -241,18 +241,22 @@ fn nobody(refusals: &[(&str, String)], any_reached: bool) -> Failure {
     let detail = told(refusals);
     if any_reached {
         return Failure::unreachable(format!("no controller can serve the request now: {detail}"))
-            .hint("is a majority of the controllers running? `berth controller list` shows them");
+            .hint("is a quorum of controllers running? Check with `berth controller list`");
     }
     if CLOCKS.iter().any(|word| detail.contains(word)) {
-        return Failure::unreachable(format!("no controller accepts the time of this host: {detail}")).hint(
-            "compare `date` here and there: clocks may differ by a minute. The access key is not at fault",
+        return Failure::unreachable(format!(
+            "this host's clock differs too much from the controllers': {detail}"
+        ))
+        .hint(
+            "compare `date` on this host and the controllers: clocks may differ by at most a minute. The \
+             access key is not the cause",
         );
     }
     let failure = Failure::unreachable(format!("cannot reach any controller at {detail}"));
     if detail.to_lowercase().contains("certificate") {
         return failure.hint(
-            "something answers there, but not with a certificate of this profile's authority: \
-             `berth profile show` tells which is expected",
+            "the server's certificate is not signed by this profile's CA: `berth profile show` shows the \
+             expected CA",
         );
     }
     failure.hint("is it running? try `berth dev`, or choose another cluster with `--profile`")
@@ -286,11 +290,11 @@ fn outcome<T>(
         }
         Ok(Err(status)) => Err(Refusal::Final(from_status(&status))),
         Err(_) if repeat == Repeat::Safe => {
-            Err(Refusal::Elsewhere { reason: format!("no answer in {CALL_TIMEOUT:?}"), unreachable: true })
+            Err(Refusal::Elsewhere { reason: format!("no response in {CALL_TIMEOUT:?}"), unreachable: true })
         }
         Err(_) => Err(Refusal::Final(
-            Failure::timed_out(format!("the controller gave no answer in {CALL_TIMEOUT:?}"))
-                .hint("whether the request took effect is not known: look before you repeat it"),
+            Failure::timed_out(format!("the controller did not respond within {CALL_TIMEOUT:?}"))
+                .hint("the request may have taken effect: check before you retry it"),
         )),
     }
 }

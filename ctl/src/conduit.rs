@@ -81,11 +81,11 @@ impl Outlet {
     /// What comes next. That it broke, and that the other side says what went wrong, are failures.
     pub(crate) async fn next(&mut self) -> Result<ConduitOutput, Failure> {
         let output = self.0.message().await.map_err(|status| {
-            let lost = || Failure::unreachable("the connection to the controller broke");
+            let lost = || Failure::unreachable("the connection to the controller was lost");
             if is_loss(&status) { lost() } else { from_status(&status) }
         })?;
         match output {
-            None => Err(Failure::unreachable("the connection ended before the container had")),
+            None => Err(Failure::unreachable("the connection closed before the operation finished")),
             Some(output) if !output.error.is_empty() => Err(Failure::refused(output.error)),
             Some(output) => Ok(output),
         }
@@ -96,5 +96,5 @@ fn explained(failure: Failure) -> Failure {
     if !failure.message.contains(NOT_ENABLED) {
         return failure;
     }
-    failure.hint("run it with enableExecuteCommand, wait until its container runs, or insist with --force")
+    failure.hint("run it with enableExecuteCommand, wait until its container is running, or use --force")
 }

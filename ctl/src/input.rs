@@ -48,7 +48,7 @@ pub(crate) fn read_text(path: &str) -> Result<String, Failure> {
     if u64::try_from(bytes.len()).is_ok_and(|length| length > MAX_BYTES) {
         let limit = MAX_BYTES >> 20;
         return Err(Failure::usage(format!(
-            "{} has more than {limit} MiB: is it the right file?",
+            "{} is larger than {limit} MiB: is it the right file?",
             shown(path)
         )));
     }
@@ -79,7 +79,7 @@ pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
     }
     let begins_with = |mark: &str| text.trim_start().starts_with(mark);
     if begins_with("//") || begins_with("/*") {
-        return Err("JSON has no comments: remove them, or write YAML, where they begin with #".to_owned());
+        return Err("JSON has no comments: remove them, or use YAML, where comments begin with #".to_owned());
     }
     if begins_with("{") || begins_with("[") {
         return serde_json::from_str(text).map_err(|error| {

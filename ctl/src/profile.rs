@@ -120,10 +120,10 @@ impl Profiles {
         let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
         let failure = Failure::usage(format!("there is no profile `{name}`"));
         if known.is_empty() {
-            return failure.hint("there is none at all: `berth init` or `berth dev` makes one");
+            return failure.hint("no profiles exist: create one with `berth init` or `berth dev`");
         }
         failure.hint(format!(
-            "known are {}; `berth profile set {name} --endpoint HOST:PORT` makes it",
+            "available profiles: {}; create it with `berth profile set {name} --endpoint HOST:PORT`",
             known.join(", ")
         ))
     }
@@ -139,8 +139,9 @@ impl Profiles {
             }
             None if !overrides.endpoints.is_empty() => Profile::default(),
             None => {
-                return Err(Failure::usage("there is no cluster to talk to yet").hint(
-                    "`berth dev` starts one on this machine; `berth init --endpoint HOST:PORT` prepares one of your own",
+                return Err(Failure::usage("no cluster is configured yet").hint(
+                    "`berth dev` starts one on this machine; `berth init --endpoint HOST:PORT` sets up one \
+                     on your hosts",
                 ));
             }
         };
@@ -183,8 +184,8 @@ impl Profile {
         let cluster = overrides.cluster.clone().or(self.cluster).unwrap_or_else(|| "default".to_owned());
         let region = overrides.region.clone().or(self.region).filter(|region| !region.is_empty());
         if let Some(region) = region.as_ref().filter(|region| !is_well_formed(region)) {
-            return Err(Failure::usage(format!("`{region}` is no region"))
-                .hint("a region is made of lower-case letters, digits and hyphens"));
+            return Err(Failure::usage(format!("`{region}` is not a valid region"))
+                .hint("a region may contain only lower-case letters, digits and hyphens"));
         }
         Ok(Connection { endpoints, ca_pem, access_key, cluster, region })
     }
@@ -206,8 +207,7 @@ fn pem(ca: &str, home: &Path) -> Result<String, Failure> {
         return Ok(ca.to_owned());
     }
     let path = home.join(ca);
-    std::fs::read_to_string(&path)
-        .or_usage(|| format!("reading the certificate authority {}", path.display()))
+    std::fs::read_to_string(&path).or_usage(|| format!("reading the CA certificate {}", path.display()))
 }
 
 /// `HOST:PORT`; a scheme is ignored and a missing port is the usual one.
@@ -227,7 +227,9 @@ pub(crate) fn normalise(endpoint: &str) -> Result<String, Failure> {
             let brackets = host.contains(':') && !host.starts_with('[');
             Ok(if brackets { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
         }
-        _ => Err(Failure::usage(format!("`{endpoint}` is no endpoint")).hint("write it as HOST:PORT")),
+        _ => {
+            Err(Failure::usage(format!("`{endpoint}` is not a valid endpoint")).hint("write it as HOST:PORT"))
+        }
     }
 }
 
@@ -239,8 +241,8 @@ pub(crate) fn home() -> Result<PathBuf, Failure> {
     match std::env::home_dir() {
         Some(home) if !home.as_os_str().is_empty() => Ok(home.join(".config/berth")),
         _ => {
-            Err(Failure::usage("there is no home directory")
-                .hint("set BERTH_HOME to a directory of your own"))
+            Err(Failure::usage("cannot find the home directory")
+                .hint("set BERTH_HOME to a writable directory"))
         }
     }
 }
@@ -314,7 +316,7 @@ mod tests {
         let overrides = Overrides { profile: Some("staging".to_owned()), ..Overrides::default() };
         let failure = profiles().connection(&overrides, Path::new("/nowhere")).expect_err("unknown");
         assert_eq!(failure.message, "there is no profile `staging`");
-        assert!(failure.hint.expect("a remedy").starts_with("known are prod"));
+        assert!(failure.hint.expect("a remedy").starts_with("available profiles: prod"));
     }
 
     #[test]

@@ -24,8 +24,8 @@ pub(crate) fn environment(text: &str) -> Result<KeyValuePair, String> {
     let (name, value) = match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), value.to_owned()),
         None => {
-            let value =
-                std::env::var(text).map_err(|_| format!("`{text}` is not set here: write NAME=VALUE"))?;
+            let value = std::env::var(text)
+                .map_err(|_| format!("`{text}` is not set in the environment: write NAME=VALUE"))?;
             (text.to_owned(), value)
         }
     };
@@ -39,14 +39,15 @@ pub(crate) fn environment(text: &str) -> Result<KeyValuePair, String> {
 pub(crate) fn cluster_setting(text: &str) -> Result<ClusterSetting, String> {
     let (name, value) = key_value(text)?;
     let known = ClusterSettingName::from_aws_name(&name).ok_or_else(|| {
-        format!("`{name}` is no cluster setting; known are containerInsights and berth.isolation")
+        format!("`{name}` is not a cluster setting; use containerInsights or berth.isolation")
     })?;
     Ok(ClusterSetting { name: Some(known.into()), value: Some(value) })
 }
 
 /// A published port: `80` (any host port), `8080:80`, `8053:53/udp`.
 pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, String> {
-    let wrong = || format!("`{text}` is no port: write CONTAINER, HOST:CONTAINER or HOST:CONTAINER/udp");
+    let wrong =
+        || format!("`{text}` is not a valid port: write CONTAINER, HOST:CONTAINER or HOST:CONTAINER/udp");
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = TransportProtocol::from_aws_name(protocol).ok_or_else(wrong)?;
     let port = |text: &str| text.parse::<u16>().map(i32::from).map_err(|_| wrong());
@@ -67,14 +68,16 @@ pub(crate) fn port_mapping(text: &str) -> Result<PortMapping, String> {
 pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String> {
     let (kind, field) = type_and(text, "field");
     let known = PlacementStrategyType::from_aws_name(kind).ok_or_else(|| {
-        format!("`{kind}` is no placement strategy; known are random, spread=FIELD, binpack=FIELD")
+        format!("`{kind}` is not a placement strategy; use random, spread=FIELD or binpack=FIELD")
     })?;
     let field = match (known, field) {
         (PlacementStrategyType::Spread, Some("zone")) => Some("attribute:ecs.availability-zone".to_owned()),
         (PlacementStrategyType::Random, None) => None,
         (PlacementStrategyType::Random, Some(_)) => return Err("`random` takes no field".to_owned()),
         (_, Some(field)) if !field.is_empty() => Some(field.to_owned()),
-        _ => return Err(format!("`{kind}` wants a field: spread=zone, spread=instanceId, binpack=memory")),
+        _ => {
+            return Err(format!("`{kind}` requires a field: spread=zone, spread=instanceId, binpack=memory"));
+        }
     };
     Ok(PlacementStrategy { r#type: Some(known.into()), field })
 }
@@ -83,14 +86,14 @@ pub(crate) fn placement_strategy(text: &str) -> Result<PlacementStrategy, String
 pub(crate) fn placement_constraint(text: &str) -> Result<PlacementConstraint, String> {
     let (kind, expression) = type_and(text, "expression");
     let known = PlacementConstraintType::from_aws_name(kind).ok_or_else(|| {
-        format!("`{kind}` is no constraint; known are distinctInstance and memberOf=EXPRESSION")
+        format!("`{kind}` is not a placement constraint; use distinctInstance or memberOf=EXPRESSION")
     })?;
     let expression = match (known, expression) {
         (PlacementConstraintType::MemberOf, Some(expression)) if !expression.is_empty() => {
             Some(expression.to_owned())
         }
         (PlacementConstraintType::MemberOf, _) => {
-            return Err("`memberOf` wants an expression: 'memberOf=attribute:rack == r1'".to_owned());
+            return Err("`memberOf` requires an expression: 'memberOf=attribute:rack == r1'".to_owned());
         }
         (_, None) => None,
         (_, Some(_)) => return Err(format!("`{kind}` takes no expression")),

@@ -45,7 +45,7 @@ pub(crate) fn date_time(time: Option<&Timestamp>) -> String {
 
 /// Reads `90`, `90s`, `5m`, `1h30m`, `2d` or `250ms`; a bare number counts seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a length of time: write it as 90s, 5m or 1h30m");
+    let wrong = || format!("`{text}` is not a duration: write it as 90s, 5m or 1h30m");
     if let Ok(seconds) = text.parse::<u64>() {
         return Ok(Duration::from_secs(seconds));
     }

@@ -7,32 +7,32 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Nothing can be changed in the cluster. Containers run on.
-          description: "`berth controller list` says which controllers are missing; docs/operations.md has the way back."
+          summary: The cluster has no leader and accepts no writes. Containers keep running.
+          description: "`berth controller list` shows which controllers are missing; see docs/operations.md for recovery."
       - alert: BerthControllerIsSilent
         expr: max(berth_raft_silent_members) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} of the controllers do not answer the leader."
+          summary: "{{ $value }} controllers are unreachable from the leader."
       - alert: BerthLogIsSlow
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(berth_raft_log_sync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The disk of {{ $labels.instance }} takes more than 100 ms to keep a change.
+          summary: The disk of {{ $labels.instance }} takes more than 100 ms to sync a write.
       - alert: BerthTasksAreLost
         expr: max(berth_tasks_lost) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tasks are on hosts that do not answer, and have no successor yet."
+          summary: "{{ $value }} tasks are on lost hosts and have not been replaced yet."
       - alert: BerthTasksWait
         expr: max(berth_tasks_pending) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Tasks have waited for a quarter of an hour. `berth ps` shows them, `berth explain` says why.
+          summary: Tasks have been pending for 15 minutes. `berth ps` lists them, and `berth task explain` shows why.
       - alert: BerthServiceIsBusy
         expr: |
           max by (region, ClusterName, ServiceName) (

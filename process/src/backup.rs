@@ -43,16 +43,16 @@ pub struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// They do not begin like one.
-    #[error("it is not a backup of Berth: it does not begin with `BERTH BACKUP`")]
+    #[error("it is not a Berth backup: it does not begin with `BERTH BACKUP`")]
     Foreign,
     /// A later Berth wrote them.
-    #[error("it has version {0} of the format, and this Berth reads version 1: restore it with a newer one")]
+    #[error("it has format version {0}, but this release reads version 1: restore it with a newer release")]
     Version(String),
     /// The second line is not what it should be.
-    #[error("its description cannot be read: it is damaged")]
+    #[error("it is damaged: its metadata cannot be read")]
     Description,
     /// The end is missing, or bytes have changed.
-    #[error("it is damaged or not whole: the checksum differs")]
+    #[error("it is damaged or truncated: checksum mismatch")]
     Checksum,
 }
 

@@ -36,7 +36,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The file was read, and is wrong.
-    #[error("{path} has mistakes:\n{}", mistakes.join("\n"))]
+    #[error("{path} is invalid:\n{}", mistakes.join("\n"))]
     Mistakes {
         /// The file.
         path: PathBuf,

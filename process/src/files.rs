@@ -10,7 +10,7 @@ pub fn open_as_many_as_allowed() {
         return;
     }
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        debug!(%error, "the limit of open files stays");
+        debug!(%error, "cannot raise the open file limit");
     }
 }
 

@@ -141,7 +141,7 @@ impl Readiness {
         match tokio::time::timeout(PROBE_PATIENCE, probe()).await {
             Ok(Ok(())) => said,
             Ok(Err(reason)) => Ready { ready: false, reason },
-            Err(_elapsed) => Ready { ready: false, reason: "no answer within a second".to_owned() },
+            Err(_elapsed) => Ready { ready: false, reason: "no response within a second".to_owned() },
         }
     }
 
@@ -264,9 +264,11 @@ mod tests {
         assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 503 "));
         assert!(get(address, "/healthz").await.starts_with("HTTP/1.1 200 "));
         readiness.set_ready(true, "following the leader");
-        readiness.try_with(|| Box::pin(async { Err("the leader does not answer".to_owned()) }));
+        readiness.try_with(|| Box::pin(async { Err("the leader is not responding".to_owned()) }));
         let response = get(address, "/readyz").await;
-        assert!(response.starts_with("HTTP/1.1 503 ") && response.ends_with("the leader does not answer\n"));
+        assert!(
+            response.starts_with("HTTP/1.1 503 ") && response.ends_with("the leader is not responding\n")
+        );
         shutdown.drain(PATIENCE).await.unwrap();
     }
 

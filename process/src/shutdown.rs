@@ -89,7 +89,7 @@ impl Shutdown {
         std::thread::spawn(move || {
             futures::executor::block_on(process.token.cancelled());
             std::thread::sleep(time);
-            info!("ending without what is still busy");
+            info!("shutdown timed out; exiting with tasks still running");
             std::process::exit(i32::from(process.failed.load(Ordering::SeqCst)));
         });
     }

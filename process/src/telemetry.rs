@@ -61,7 +61,7 @@ pub enum Error {
         source: ParseError,
     },
     /// The exporter sends from a tokio runtime, and there is none.
-    #[error("spans can only be sent to {endpoint} from within a tokio runtime")]
+    #[error("exporting spans to {endpoint} requires a tokio runtime")]
     NoRuntime {
         /// The collector.
         endpoint: String,
@@ -76,7 +76,7 @@ pub enum Error {
         source: ExporterBuildError,
     },
     /// There are no authorities to know the collector by.
-    #[error("cannot trust {endpoint}")]
+    #[error("cannot configure TLS for {endpoint}")]
     Trust {
         /// The collector.
         endpoint: String,
@@ -85,7 +85,7 @@ pub enum Error {
         source: tls::Error,
     },
     /// The process already has telemetry.
-    #[error("telemetry is set up already")]
+    #[error("telemetry is already set up")]
     Twice(#[source] TryInitError),
 }
 

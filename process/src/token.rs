@@ -80,7 +80,7 @@ pub enum Error {
         expired_s: i64,
     },
     /// Its time has not come: the two hosts' clocks disagree.
-    #[error("the token is valid in {early_s} seconds only: check the clocks of both hosts")]
+    #[error("the token is not valid for another {early_s} seconds: check the clocks of both hosts")]
     Early {
         /// How long from now.
         early_s: i64,

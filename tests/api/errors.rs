@@ -29,7 +29,7 @@ async fn a_controller_without_a_majority_answers_nothing() {
     let Some(python) = require_aws_clients() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(0).simulated().start().await;
     fleet.allow_disturbance();
-    fleet.allow("a call was not answered");
+    fleet.allow("a request got no response");
     fleet.kill(Member::Controller(1));
     fleet.kill(Member::Controller(2));
     Clients::new(&python, &fleet).with("SERVED", &served()).run("errors_without_leader.py").await;

@@ -32,7 +32,7 @@ async fn command_line(fleet: &Fleet) {
     assert_eq!(names(&["--region", "us-east-1"]).await, ["default", "shop"]);
     assert_eq!(names(&["--region", ELSEWHERE]).await, ["default"]);
     assert!(names(&["--region", "ap-south-1"]).await.is_empty());
-    for (region, expected) in [("mars-north-1", "is not served here"), ("Mars", "is no region")] {
+    for (region, expected) in [("mars-north-1", "is not enabled"), ("Mars", "is not a valid region")] {
         let refused = fleet.berth_output(&["ps", "--region", region]).await.expect("it runs");
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
         assert!(!refused.status.success() && said.contains(expected), "{region}: {said}");

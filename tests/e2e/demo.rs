@@ -34,7 +34,7 @@ async fn the_demo_runs_twice_and_leaves_no_trace() {
     for _ in 0..2 {
         let printed = demo(&slot, &dir, "up");
         assert!(printed.contains("9 tasks running after"), "{printed}");
-        assert!(printed.contains("requests came in meanwhile, and 0 failed"), "{printed}");
+        assert!(printed.contains("requests were sent meanwhile, and 0 failed"), "{printed}");
     }
     let instances = std::fs::read_to_string(dir.join("instances")).unwrap();
     assert_eq!(instances.lines().count(), 3);

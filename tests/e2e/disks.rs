@@ -59,7 +59,7 @@ async fn a_full_disk_ends_nobody_and_all_goes_on_once_it_has_room() {
     fleet.scale("web", 3).await.unwrap();
     until("the agent refuses what is new, and says why", SOON, async || {
         let tasks = fleet.berth(&["task", "list", "--all", "--output", "json"]).await?;
-        ensure!(fleet.is_running(agent) && tasks.contains("agent is full"), "{tasks}");
+        ensure!(fleet.is_running(agent) && tasks.contains("agent's data disk is full"), "{tasks}");
         Ok(())
     })
     .await;
@@ -76,7 +76,7 @@ async fn a_full_disk_ends_nobody_and_all_goes_on_once_it_has_room() {
     })
     .await;
     fleet.allow("is full");
-    fleet.allow("metrics are not written to the disk");
+    fleet.allow("cannot write metrics to disk");
     fleet.allow_disturbance();
     fleet.finish().await;
 }

@@ -438,7 +438,7 @@ async fn files_go_in_and_come_out_as_they_are() {
     let fetched = copy(&format!("{id}:/srv"), again.to_str().unwrap()).await;
     assert!(fetched.status.success(), "{fetched:?}");
     assert!(!again.join("out").is_symlink() && !again.join("up").is_symlink());
-    assert!(String::from_utf8_lossy(&fetched.stderr).contains("left out srv/out"), "{fetched:?}");
+    assert!(String::from_utf8_lossy(&fetched.stderr).contains("skipped srv/out"), "{fetched:?}");
     let missing = copy(&format!("{id}:/nobody"), back.to_str().unwrap()).await;
     assert_eq!(missing.status.code(), Some(1), "{missing:?}");
     let nowhere = copy(tree.join("run").to_str().unwrap(), &format!("{id}:/no/such/place")).await;

@@ -118,7 +118,7 @@ async fn a_container_engine_that_goes_away_and_comes_back_costs_no_task_elsewher
     .await;
     let now = fleet.containers(1).unwrap();
     assert!(elsewhere.iter().all(|container| now.contains(container)), "those of the other host stayed");
-    fleet.allow("lost the container runtime");
+    fleet.allow("lost the connection to the container runtime");
     fleet.finish().await;
 }
 

@@ -117,14 +117,14 @@ async fn credentials_outlive_the_agent_while_no_controller_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_drops_its_sessions() {
     let mut fleet = Fleet::builder().controllers(1).spare_controllers(1).agents(1).simulated().start().await;
-    fleet.allow("no leader hears this controller");
+    fleet.allow("cannot reach the leader; disconnecting agents");
     fleet.allow_disturbance();
     let proxy = fleet.start_proxy("proxy").await.unwrap();
     let logged = |fleet: &Fleet, text: &str| {
         ensure!(fleet.log(Member::Controller(0)).contains(text));
         Ok(())
     };
-    until("the proxy connects", SOON, async || logged(&fleet, "a proxy's session began")).await;
+    until("the proxy connects", SOON, async || logged(&fleet, "a proxy's session started")).await;
     fleet.start(Member::Controller(1)).await;
     until("both vote", SOON, async || super::recovery::voters(&fleet, 2).await).await;
     fleet.kill(Member::Controller(1));
@@ -141,7 +141,7 @@ async fn a_leader_without_a_quorum_drops_its_sessions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
     let mut fleet = Fleet::builder().controllers(2).agents(1).simulated().start().await;
-    fleet.allow("no leader hears this controller");
+    fleet.allow("cannot reach the leader; disconnecting agents");
     fleet.allow_disturbance();
     let mut proxy = fleet.start_proxy("proxy").await.unwrap();
     fleet.kill(Member::Controller(1));

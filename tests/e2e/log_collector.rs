@@ -18,7 +18,7 @@ const OPTIONS: [(&str, &str); 4] = [
 ];
 
 /// What an agent says once when its collector cannot be reached.
-const AWAY: &str = "the collector of logs takes none now";
+const AWAY: &str = "the log collector is unavailable";
 
 async fn register(fleet: &Fleet, family: &str, environment: &[(&str, &str)]) {
     let driver = ecs::LogDriver::Awslogs;
@@ -166,7 +166,7 @@ async fn a_collector_that_is_never_there_holds_up_neither_the_archive_nor_the_en
         .start()
         .await;
     fleet.allow(AWAY);
-    fleet.allow("log events are lost to the collector of logs");
+    fleet.allow("dropped log events that the log collector");
     register(&fleet, "web", &[("LOG_LINES", "3000")]).await;
     let task = fleet.start_task_on("web", 0).await.expect("started");
     let id = id_of(&task).to_owned();

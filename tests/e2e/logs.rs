@@ -182,7 +182,7 @@ async fn loses_lines(options: &[(&str, &str)]) {
     fleet.start(Member::Controller(0)).await;
     until("it is stopped", SOON, async || fleet.berth(&["task", "stop", &id]).await.map(drop)).await;
     until("the log says so", LATER, async || {
-        ensure!(fleet.berth(&["logs", &id]).await?.contains("log events are missing here"), "not yet");
+        ensure!(fleet.berth(&["logs", &id]).await?.contains("log events were dropped"), "not yet");
         Ok(())
     })
     .await;
@@ -198,7 +198,7 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
     let builder = Fleet::builder().controllers(1).agents(1);
     // Enough for what a busy machine lets it write between its resumption and its end, when nothing pauses it any more.
     let mut fleet = builder.agent_flag("--log-spool-mib=128").start().await;
-    fleet.allow("paused until its log was sent");
+    fleet.allow("pausing a container in blocking mode");
     let driver = ecs::LogDriver::Awslogs;
     let lines = [("LOG_LINES", "1000000000")];
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
@@ -217,7 +217,7 @@ async fn a_container_in_blocking_mode_waits_for_its_log_and_loses_nothing() {
     })
     .await;
     let log = fleet.berth(&["logs", &waits]).await.expect("it is there");
-    assert!(!log.contains("missing here"), "something is lost");
+    assert!(!log.contains("were dropped"), "something is lost");
     ensure_lines(&log, log.lines().filter(|line| line.starts_with("line ")).count())
         .expect("nothing is lost and nothing is there twice");
     fleet.allow_disturbance();
@@ -231,7 +231,7 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
     }
     let builder = Fleet::builder().controllers(1).agents(1);
     let mut fleet = builder.agent_flag("--log-spool-mib=16").start().await;
-    fleet.allow("paused until its log was sent");
+    fleet.allow("pausing a container in blocking mode");
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
     let lines = [("LOG_LINES", "1000000000")];
     fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");

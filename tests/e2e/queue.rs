@@ -44,7 +44,8 @@ async fn what_does_not_fit_waits_for_its_turn_and_is_told_why() {
     in_status(&fleet, &patient, "PROVISIONING").await.unwrap();
     let text = fleet.berth(&["task", "explain", &patient]).await.unwrap();
     assert!(
-        text.contains("waits for a place") && text.contains("No instance can take it now: 1 instance: cpu"),
+        text.contains("is waiting for capacity")
+            && text.contains("No instance can run it now: 1 instance: cpu"),
         "{text}"
     );
     let task = until("its time is over", SOON, async || in_status(&fleet, &hasty, "STOPPED").await).await;
@@ -59,7 +60,7 @@ async fn what_does_not_fit_waits_for_its_turn_and_is_told_why() {
     until("the urgent one takes the place", SOON, async || in_status(&fleet, &urgent, "RUNNING").await).await;
     in_status(&fleet, &patient, "PROVISIONING").await.unwrap();
     let described = fleet.berth(&["task", "describe", &urgent]).await.unwrap();
-    assert!(described.contains("1 of 1 instances could take it"), "{described}");
+    assert!(described.contains("1 of 1 instances were eligible"), "{described}");
 
     fleet.berth(&["task", "stop", &patient]).await.unwrap();
     in_status(&fleet, &patient, "STOPPED").await.unwrap();

@@ -20,7 +20,7 @@ async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is(
     }
     let mut fleet = Fleet::builder().agents(1).start().await;
     // Whoever goes on with less says so.
-    fleet.allow("the cluster begins again with");
+    fleet.allow("recovering the cluster from");
     deploy(&fleet, "web", 3).await;
     let before = fleet.all_containers().unwrap();
 
@@ -65,7 +65,7 @@ async fn one_of_three_controllers_is_enough_to_begin_again_and_then_a_backup_is(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_log_is_not_served_and_the_others_fill_it_again() {
     let mut fleet = Fleet::builder().agents(1).simulated().start().await;
-    fleet.allow("the data of this controller is not used any more");
+    fleet.allow("quarantined this controller's data");
     deploy(&fleet, "web", 3).await;
     let damaged = (fleet.leader().await + 1) % 3;
     fleet.stop(Member::Controller(damaged)).await;
@@ -90,7 +90,7 @@ async fn a_backup_older_than_the_tasks_is_restored_twice_without_a_failed_reques
         return;
     }
     let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    fleet.allow("the cluster begins again with");
+    fleet.allow("recovering the cluster from");
     let client = fleet.build_client("e2e/names/ask.c").unwrap();
     let proxy = fleet.start_proxy_beside(0).await.unwrap();
     fleet.meet_in("shop").await.unwrap();

@@ -161,7 +161,7 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let count = desired().await.expect("described");
     let said = fleet.berth(&["service", "scaling", "shop"]).await.expect("it says why");
     assert!(said.contains(&format!("Setting desired count to {count}")), "{said}");
-    assert!(said.contains("2 tasks running, which asks for"), "{said}");
+    assert!(said.contains("2 tasks running, which requires"), "{said}");
     let running = usize::try_from(count).expect("a count");
     until("they run", LATER, async || fleet.running("shop", running).await.map(drop)).await;
     let leader = fleet.leader().await;

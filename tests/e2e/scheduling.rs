@@ -79,7 +79,7 @@ async fn a_drain_ends_at_its_deadline_and_refusals_are_explained() {
     let asked = ["task", "explain", "--run", "web", "--placement-constraint", in_zone_a];
     let text = fleet.berth(&asked).await.unwrap();
     assert!(
-        text.contains("Refused by 2 instances: memberOf attribute:ecs.availability-zone == a."),
+        text.contains("Rejected by 2 instances: memberOf attribute:ecs.availability-zone == a."),
         "{text}"
     );
 
@@ -93,13 +93,13 @@ async fn a_drain_ends_at_its_deadline_and_refusals_are_explained() {
     let instance = fleet.instance(0);
     let drain = ["instance", "drain", instance, "--deadline", "10s", "--stop-standalone", "--wait"];
     fleet.berth(&drain).await.unwrap();
-    assert_eq!(fleet.containers(0).unwrap(), vec![], "nothing runs there any more");
+    assert_eq!(fleet.containers(0).unwrap(), vec![], "no tasks remain");
     let stopped = fleet.api().describe_tasks(vec![one_off]).await.unwrap();
     assert!(stopped[0].stopped_reason().contains("The deadline to drain"), "{}", stopped[0].stopped_reason());
     fleet.running("web", 3).await.unwrap();
     let text = fleet.berth(&["service", "explain", "web"]).await.unwrap();
     assert!(
-        text.contains("3 of 3 tasks run") && text.contains("the container instance is DRAINING"),
+        text.contains("3 of 3 tasks are running") && text.contains("the container instance is DRAINING"),
         "{text}"
     );
     fleet.finish().await;

@@ -34,7 +34,7 @@ async fn no_acknowledged_order_is_lost_and_there_are_never_two_databases() -> Re
     }
     let mut fleet = Fleet::builder().on_hosts().limit(Duration::from_secs(1_200)).start().await;
     fleet.allow_disturbance();
-    fleet.allow("the cluster begins again with");
+    fleet.allow("recovering the cluster from");
     fleet.load_images(&IMAGES)?;
     let (mut proxies, mut addresses) = (Vec::new(), Vec::new());
     for agent in 0..3 {

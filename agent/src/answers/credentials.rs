@@ -91,7 +91,7 @@ impl Server {
             Err(error) => match self.credentials.kept(task_id, now_ms) {
                 Some(kept) => show(&kept),
                 None => {
-                    tracing::info!(task = task_id, error, "no credentials for a task");
+                    tracing::info!(task = task_id, error, "cannot get credentials for a task");
                     let text = "CredentialsV2Request: Credentials uninitialized for ID";
                     refusal(StatusCode::SERVICE_UNAVAILABLE, "CredentialsUninitialized", text)
                 }
@@ -100,7 +100,7 @@ impl Server {
     }
 
     async fn ask_for_credentials(&self, task_id: &str) -> Result<wire::GetTaskCredentialsResponse, String> {
-        let mut client = self.parts.controllers.client().ok_or("no controller answers")?;
+        let mut client = self.parts.controllers.client().ok_or("no controller is reachable")?;
         let question = wire::GetTaskCredentialsRequest {
             container_instance_id: self.parts.instance_id.clone(),
             task_id: task_id.to_owned(),

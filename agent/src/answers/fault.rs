@@ -29,7 +29,12 @@ pub(super) async fn inject(
     let task = &caller.task.desired;
     match server.parts.faults.carry_out(task, order).await {
         Ok(status) => {
-            tracing::info!(task = task.id, request = title, status, "a task injects faults into its network");
+            tracing::info!(
+                task = task.id,
+                request = title,
+                status,
+                "a task started a network fault injection"
+            );
             json::answer(StatusCode::OK, json!({ "Status": status }))
         }
         Err(Refusal::Running(what)) => {

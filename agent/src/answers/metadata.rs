@@ -84,7 +84,7 @@ impl Server {
     }
 
     async fn tags(&self, task: &Known) -> Result<wire::GetTaskTagsResponse, String> {
-        let mut client = self.parts.controllers.client().ok_or("no controller answers")?;
+        let mut client = self.parts.controllers.client().ok_or("no controller is reachable")?;
         let question = wire::GetTaskTagsRequest {
             container_instance_id: self.parts.instance_id.clone(),
             task_id: task.desired.id.clone(),

@@ -43,7 +43,7 @@ impl Server {
             Ok(wanted) => self.ask_for_protection(caller, Some(wanted)).await,
             Err(error) => {
                 let arn = &caller.task.desired.arn;
-                let text = format!("UpdateTaskProtection: the request is not what it has to be: {error}");
+                let text = format!("UpdateTaskProtection: invalid request: {error}");
                 failed(StatusCode::BAD_REQUEST, arn, "InvalidParameterException", &text)
             }
         }
@@ -52,7 +52,7 @@ impl Server {
     async fn ask_for_protection(&self, caller: &Caller, wanted: Option<Wanted>) -> Response {
         let task = &caller.task.desired;
         let Some(mut client) = self.parts.controllers.client() else {
-            let text = "no controller answers; try again";
+            let text = "no controller is reachable; try again";
             return failed(StatusCode::GATEWAY_TIMEOUT, &task.arn, "RequestCanceled", text);
         };
         let question = wire::ProtectTaskRequest {

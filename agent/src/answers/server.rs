@@ -217,6 +217,6 @@ async fn no_credentials() -> Response {
 }
 
 pub(super) fn unknown(id: &str, what: &str) -> Response {
-    let text = format!("unable to get {what}: no container of this host has the id {id:?}");
+    let text = format!("unable to get {what}: no container on this host has the id {id:?}");
     json::answer(StatusCode::NOT_FOUND, text.into())
 }

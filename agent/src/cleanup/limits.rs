@@ -40,7 +40,7 @@ async fn look(runtime: &dyn Runtime, engine: &Handle) {
     for task in limited.iter().filter(|task| !active.tasks.contains(*task)) {
         if let Err(error) = runtime.unlimit_task(task).await {
             // Something of it runs for another moment.
-            tracing::debug!(task, error = %error, "the limits of a task cannot be removed now");
+            tracing::debug!(task, error = %error, "cannot remove a task's cgroup");
         }
     }
 }

@@ -40,7 +40,11 @@ pub(super) async fn run(
     if ended.is_err()
         && let Err(error) = runtime.exec_end(runtime_id, &id).await
     {
-        tracing::info!(container = runtime_id, error = %error, "a command runs on without its caller");
+        tracing::info!(
+            container = runtime_id,
+            error = %error,
+            "a command is still running after its client disconnected"
+        );
     }
     ended
 }

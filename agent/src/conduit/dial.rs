@@ -28,7 +28,7 @@ pub(super) async fn run(
     outlet: &Outlet,
 ) -> Ended {
     let port = u16::try_from(wanted.port).ok().filter(|port| *port > 0);
-    let port = port.ok_or_else(|| Broken::Failed("A port is a number from 1 to 65535.".to_owned()))?;
+    let port = port.ok_or_else(|| Broken::Failed("The port must be between 1 and 65535.".to_owned()))?;
     let stream = match wanted.host.as_str() {
         "" | "localhost" => connect(runtime, runtime_id, port).await?,
         host => connect_beyond(runtime, runtime_id, host, port).await?,
@@ -63,7 +63,7 @@ async fn connect(runtime: &dyn Runtime, runtime_id: &str, port: u16) -> Result<T
         match tokio::time::timeout(limits::DIAL_TIMEOUT, TcpStream::connect((address, port))).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => refusal = format!("Connecting to port {port} of the container: {error}."),
-            Err(_) => refusal = format!("Port {port} of the container does not answer."),
+            Err(_) => refusal = format!("Port {port} of the container is not responding."),
         }
     }
     Err(Broken::Failed(refusal))
@@ -77,14 +77,15 @@ async fn connect_beyond(
     host: &str,
     port: u16,
 ) -> Result<TcpStream, Broken> {
-    let outside = "Other hosts are reached only through containers whose network this agent can enter.";
+    let outside =
+        "Forwarding to another host requires a container whose network namespace the agent can enter.";
     let first = runtime.first_process(runtime_id).await?;
     let first = first.ok_or_else(|| Broken::Failed(outside.to_owned()))?;
     let found = tokio::time::timeout(limits::DIAL_TIMEOUT, tokio::net::lookup_host((host, port))).await;
     let unknown = |reason: String| Broken::Failed(format!("Looking up {host}: {reason}."));
-    let found = found.map_err(|_| unknown("nobody answers".to_owned()))?;
+    let found = found.map_err(|_| unknown("the lookup timed out".to_owned()))?;
     let found = found.map_err(|error| unknown(error.to_string()))?;
-    let mut refusal = unknown("it has no address".to_owned());
+    let mut refusal = unknown("no address found".to_owned());
     for address in found {
         match namespace::connect(first, address).await {
             Ok(stream) => return Ok(stream),
@@ -98,7 +99,7 @@ async fn connect_beyond(
 
 /// Where a container is reached from its instance.
 async fn addresses(runtime: &dyn Runtime, runtime_id: &str) -> Result<Vec<IpAddr>, Broken> {
-    let missing = || Broken::Failed("The container is not there any more.".to_owned());
+    let missing = || Broken::Failed("The container no longer exists.".to_owned());
     let networks = runtime.describe(runtime_id).await?.ok_or_else(missing)?.networks;
     if networks.contains_key(HOST) {
         return Ok(vec![IpAddr::from([127, 0, 0, 1])]);

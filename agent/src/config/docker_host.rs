@@ -14,8 +14,8 @@ pub(super) fn resolve(configured: &str, variable: impl Fn(&str) -> Option<String
         _ if !configured.is_empty() => (configured.to_owned(), "docker-host"),
         (Some(host), Some(tls)) if !host.starts_with("unix:") => {
             return Err(format!(
-                "DOCKER_HOST: {host} is asked over TLS ({tls} is set), which the agent cannot do; \
-                 tell it another address with --docker-host"
+                "DOCKER_HOST: {host} requires TLS ({tls} is set), which the agent does not support; set \
+                 another address with --docker-host"
             ));
         }
         (Some(host), _) => (host, "DOCKER_HOST"),

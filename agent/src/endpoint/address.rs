@@ -134,9 +134,9 @@ impl Interface {
             }
             match self.set_up().await {
                 Ok(()) => {
-                    tracing::info!("somebody removed the address of the tasks' endpoint; it is as it was")
+                    tracing::info!("restored the task endpoint's address, which was removed externally")
                 }
-                Err(error) => tracing::info!(error, "the tasks' endpoint has no address now"),
+                Err(error) => tracing::info!(error, "cannot restore the task endpoint's address"),
             }
         }
     }

@@ -29,7 +29,7 @@ pub(super) async fn keep(port: u16) {
             if iptables("-C", &rule).await.is_err()
                 && let Err(error) = iptables("-I", &rule).await
             {
-                tracing::debug!(error, "a firewall may keep tasks from their endpoint");
+                tracing::debug!(error, "a firewall may block access to the task endpoint");
             }
         }
     }

@@ -13,7 +13,11 @@ const FILE: &str = ".credentials";
 
 pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) {
     if let Err(error) = files.write_private(task_id, FILE, &credentials.encode_to_vec()) {
-        tracing::info!(task = task_id, %error, "the credentials of a task will not outlive this agent");
+        tracing::info!(
+            task = task_id,
+            %error,
+            "cannot cache a task's credentials; they will be unavailable while the agent is down"
+        );
     }
 }
 

@@ -40,9 +40,11 @@ impl Redirect {
             }
             match run("nft", &["-f", "-"], &script(self.port)).await {
                 Ok(_) => {
-                    tracing::info!("somebody removed the rules of the tasks' endpoint; they are as they were")
+                    tracing::info!(
+                        "restored the task endpoint's firewall rules, which were removed externally"
+                    )
                 }
-                Err(error) => tracing::info!(error, "the tasks' endpoint is not on its standard port now"),
+                Err(error) => tracing::info!(error, "cannot redirect the task endpoint's standard port"),
             }
         }
     }

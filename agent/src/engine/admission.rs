@@ -38,11 +38,12 @@ impl Loop {
             }
             Err(short) if deadline_ms <= self.clock.unix_ms() => {
                 self.waiting.remove(id);
-                let reason = format!("Task failed to start: the instance has no room for it ({short})");
+                let reason =
+                    format!("Task failed to start: the instance has insufficient resources ({short})");
                 self.change(id, |task, now| task.refuse(reason, now));
             }
             Err(short) if self.waiting.insert(id.to_owned()) => {
-                tracing::info!(task = id, short, "task waits for what others still hold");
+                tracing::info!(task = id, short, "task is waiting for other tasks to release resources");
                 self.wakes.insert((deadline_ms, id.to_owned()));
             }
             Err(_) => {}

@@ -99,7 +99,7 @@ impl Loop {
         let found = loop {
             match look(&*parts.runtime).await {
                 Ok(found) => break found,
-                Err(error) => tracing::warn!(error = %error, "cannot see what is running"),
+                Err(error) => tracing::warn!(error = %error, "cannot list running containers"),
             }
             tokio::time::sleep(backoff.next_delay()).await;
         };
@@ -111,7 +111,7 @@ impl Loop {
         state.adopt_pauses(&found);
         let adopted = state.tasks.values().filter(|task| task.is_admitted() && !task.is_finished()).count();
         if adopted > 0 {
-            tracing::info!(tasks = adopted, "adopted the tasks that are running");
+            tracing::info!(tasks = adopted, "adopted the running tasks");
         }
         for task in state.tasks.values() {
             for (at, container) in task.containers().iter().enumerate() {

@@ -200,7 +200,7 @@ impl Operator {
             async move {
                 let mut backoff = retries(&operator.entropy);
                 while let Err(error) = operator.pauses.release(&id).await {
-                    tracing::debug!(task = id, error = %error, "the pause container of a task cannot be removed now");
+                    tracing::debug!(task = id, error = %error, "cannot remove a task's pause container");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
                 operator.network().into_iter().for_each(|network| network.leave(&id));
@@ -382,7 +382,7 @@ impl Operator {
                         Ok(Some(found)) if found.status == runtime::Status::Running => {}
                         Ok(found) => return Answer::Inspected { runtime_id, found },
                         Err(error) => {
-                            tracing::debug!(runtime_id, error = %error, "cannot see how a container ended")
+                            tracing::debug!(runtime_id, error = %error, "cannot read a container's exit status")
                         }
                     }
                 }

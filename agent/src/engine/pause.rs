@@ -55,7 +55,7 @@ impl Loop {
                 return;
             }
             pauses.lose(&id);
-            tracing::info!(task = id, "the container that holds what the others of a task share ended");
+            tracing::info!(task = id, "a task's pause container exited");
             self.advance_with(&id, |task, now| task.lose_namespaces(now));
         }
     }

@@ -72,7 +72,7 @@ impl Loop {
                 tracing::warn!(
                     task = id,
                     runtime_id = found.runtime_id,
-                    "stopping a container of a task that has ended"
+                    "stopping a container of a stopped task"
                 );
                 self.operations.push(self.operator.stop_stray(found.runtime_id));
             }

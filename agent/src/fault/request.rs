@@ -214,7 +214,7 @@ fn percent(number: impl TryInto<u8>) -> Option<u8> {
 fn sources(texts: Option<&[String]>, name: &str) -> Result<Vec<Source>, String> {
     let texts = texts.unwrap_or_default();
     if texts.len() > FAULT_SOURCES {
-        return Err(format!("{name} has {} entries, {FAULT_SOURCES} are the most", texts.len()));
+        return Err(format!("{name} has {} entries; the limit is {FAULT_SOURCES}", texts.len()));
     }
     texts.iter().map(|text| Source::parse(text).ok_or_else(|| invalid(text, name))).collect()
 }

@@ -18,7 +18,7 @@ pub(super) fn ids(folder: &Path) -> Vec<String> {
     tracing::info!(
         found = ids.len(),
         woken = woken.is_ok(),
-        "the NVIDIA driver had not looked at its GPUs yet"
+        "the NVIDIA driver had not initialized its GPUs yet"
     );
     ids
 }

@@ -117,12 +117,12 @@ impl Store for Disk {
     }
 
     fn load(&self) -> Result<Stored, Error> {
-        self.inner.load().map_err(|source| Error::Read { what: "its records", source })
+        self.inner.load().map_err(|source| Error::Read { what: "records", source })
     }
 
     async fn put_proof(&self, proof: &str) -> Result<(), Error> {
         let proof = proof.as_bytes().to_vec();
-        self.change("who the instance is", move |inner| {
+        self.change("the instance identity", move |inner| {
             inner.instance.insert(PROOF, proof)?;
             Ok(())
         })
@@ -155,7 +155,7 @@ impl Store for Disk {
     }
 
     async fn remove_reports(&self, task_ids: Vec<String>) -> Result<(), Error> {
-        self.change("forgotten tasks", move |inner| {
+        self.change("task removals", move |inner| {
             let mut batch = sled::Batch::default();
             task_ids.iter().for_each(|id| batch.remove(id.as_bytes()));
             Ok(inner.reports.apply_batch(batch)?)
@@ -173,7 +173,7 @@ impl Store for Disk {
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {
         let reference = reference.to_owned();
-        self.change("a forgotten image", move |inner| {
+        self.change("an image removal", move |inner| {
             inner.images.remove(reference.as_bytes())?;
             Ok(())
         })
@@ -181,7 +181,7 @@ impl Store for Disk {
     }
 
     async fn put_controllers(&self, addresses: Vec<String>) -> Result<(), Error> {
-        self.change("where the controllers are", move |inner| {
+        self.change("the controller addresses", move |inner| {
             inner.instance.insert(CONTROLLERS, serde_json::to_vec(&addresses)?)?;
             Ok(())
         })
@@ -189,7 +189,7 @@ impl Store for Disk {
     }
 
     async fn put_logs(&self, changed: Vec<LogProgress>, gone: Vec<LogProgress>) -> Result<(), Error> {
-        self.change("how far logs were sent", move |inner| {
+        self.change("log positions", move |inner| {
             let mut batch = sled::Batch::default();
             gone.iter().for_each(|progress| batch.remove(progress.key().as_bytes()));
             for progress in changed {

@@ -67,7 +67,11 @@ impl Room {
         if free < LEAST_FREE {
             let is_news = held.told.is_none_or(|told| told.elapsed() >= TOLD_EVERY);
             if is_news {
-                tracing::error!(dir = %self.dir.display(), free, "the disk with this agent's records is full: no task starts here until some of it is free");
+                tracing::error!(
+                    dir = %self.dir.display(),
+                    free,
+                    "the agent's data disk is full; no task can start until space is freed"
+                );
                 held.told = Some(Instant::now());
             }
             held.is_released = true;
@@ -76,11 +80,11 @@ impl Room {
         if !file.exists() && free >= LEAST_FREE * 2 + size {
             match hold(&file, size) {
                 Ok(()) if held.is_released => {
-                    tracing::info!("the disk with this agent's records has room again");
+                    tracing::info!("the agent's data disk has free space again");
                     *held = Held::default();
                 }
                 Ok(()) => {}
-                Err(error) => tracing::debug!(%error, "no part of the disk can be held"),
+                Err(error) => tracing::debug!(%error, "cannot reserve disk space"),
             }
         }
         true

@@ -65,9 +65,7 @@ pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interne
     }
     if delta.from_generation != current.generation {
         let (from, at) = (delta.from_generation, current.generation);
-        return Judgement::Gap(format!(
-            "the difference starts at generation {from} and the ledger is at {at}"
-        ));
+        return Judgement::Gap(format!("the delta starts at generation {from}, but the ledger is at {at}"));
     }
     let mut tasks: BTreeMap<_, _> = current.tasks.clone();
     let mut removed = delta.removed_task_ids;
@@ -86,19 +84,21 @@ pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interne
 fn refuse_old(current: &Set, generation: u64) -> Option<Judgement> {
     let at = current.generation;
     (generation < at).then(|| {
-        Judgement::Refused(format!("generation {generation} is older than {at}, which the ledger is at"))
+        Judgement::Refused(format!("generation {generation} is older than the ledger's generation {at}"))
     })
 }
 
 fn refuse_large(tasks: usize) -> Option<Judgement> {
     let most = limits::TASKS_PER_INSTANCE;
-    (tasks > most).then(|| Judgement::Refused(format!("{tasks} tasks are more than {most}")))
+    (tasks > most).then(|| Judgement::Refused(format!("{tasks} tasks exceed the limit of {most}")))
 }
 
 fn same_generation(is_same: bool, generation: u64) -> Judgement {
     if is_same {
         Judgement::Known
     } else {
-        Judgement::Refused(format!("it differs from what the ledger has at the same generation {generation}"))
+        Judgement::Refused(format!(
+            "it differs from the ledger's manifest of the same generation {generation}"
+        ))
     }
 }

@@ -41,13 +41,13 @@ impl Sink for Archive {
                             task,
                             container,
                             reason = refused,
-                            "the log of a container has no place any more"
+                            "a container's log destination is no longer available"
                         );
                     }
                     return;
                 }
                 Err(status) => {
-                    tracing::debug!(task, container, error = %status, "log events were not taken; trying again");
+                    tracing::debug!(task, container, error = %status, "cannot deliver log events; retrying");
                 }
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -75,7 +75,8 @@ pub(crate) async fn open(
         None => {
             let seconds = limits::SECRETS_TIMEOUT.as_secs();
             Err(format!(
-                "ResourceInitializationError: failed to validate logger args: no controller answered within {seconds} seconds"
+                "ResourceInitializationError: failed to validate logger args: no controller responded \
+                 within {seconds} seconds"
             ))
         }
     }

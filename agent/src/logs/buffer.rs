@@ -220,7 +220,7 @@ fn notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> wire::
         order,
         origin: next.origin,
         message: format!(
-            "[berth] {many} log events are missing here: the container wrote them faster than they could be sent"
+            "[berth] {many} log events were dropped: the container wrote them faster than they could be sent"
         ),
     }
 }
@@ -259,7 +259,7 @@ mod tests {
         }
         let batch = buffer.batch().await.expect("there is something");
         assert_eq!((dropped, orders(&batch)), (3, vec![39, 40, 50, 60, 70, 80]));
-        assert!(batch[0].message.contains("3 log events are missing"));
+        assert!(batch[0].message.contains("3 log events were dropped"));
         buffer.push(event(90)).await;
         assert_eq!(orders(&buffer.batch().await.expect("there is something")), [90], "it is told once");
         assert_eq!(budget.held.load(Ordering::Relaxed), 0);

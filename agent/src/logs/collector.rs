@@ -106,7 +106,7 @@ impl Collector {
             tracing::warn!(
                 refused,
                 reason,
-                "the collector of logs refuses log events; they are counted from now on"
+                "the log collector rejected log events; further rejections are only counted"
             );
         }
     }
@@ -121,7 +121,7 @@ impl Sink for Collector {
             let status = match self.export(message.clone()).await {
                 Ok((refused, reason)) => {
                     if self.is_away.swap(false, Ordering::Relaxed) {
-                        tracing::info!("the collector of logs is back");
+                        tracing::info!("the log collector has recovered");
                     }
                     return self.answered(count, refused, &reason);
                 }
@@ -132,7 +132,7 @@ impl Sink for Collector {
                 return self.answered(count, count, &reason);
             };
             if !self.is_away.swap(true, Ordering::Relaxed) {
-                tracing::warn!(error = %chain(&status), "the collector of logs takes none now; trying again");
+                tracing::warn!(error = %chain(&status), "the log collector is unavailable; retrying");
             }
             tokio::time::sleep(pause.max(backoff.next_delay())).await;
         }
@@ -146,7 +146,8 @@ impl Sink for Collector {
                 task,
                 container,
                 events,
-                "log events are lost to the collector of logs, which did not take them in time; they are counted from now on"
+                "dropped log events that the log collector did not accept in time; further drops are only \
+                 counted"
             );
         }
     }

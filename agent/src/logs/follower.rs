@@ -112,7 +112,11 @@ impl Follower {
                 }
                 Ok(Some(Err(Error::NotFound(_))) | None) => break End::Complete,
                 Ok(Some(Err(error))) => {
-                    tracing::debug!(runtime_id = self.runtime_id, error = %error, "the log of a container was cut off");
+                    tracing::debug!(
+                        runtime_id = self.runtime_id,
+                        error = %error,
+                        "a container's log stream was interrupted"
+                    );
                     break End::Broken;
                 }
                 Err(_) => lines.flush(&mut events),

@@ -129,7 +129,7 @@ fn first_line(pattern: Option<&str>, format: Option<&str>) -> Option<Regex> {
         (None, None) => return None,
     };
     Regex::new(&pattern)
-        .inspect_err(|error| tracing::info!(pattern, %error, "a multi-line pattern cannot be used; each line is an event"))
+        .inspect_err(|error| tracing::info!(pattern, %error, "invalid multi-line pattern; treating each line as an event"))
         .ok()
 }
 

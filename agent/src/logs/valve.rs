@@ -106,13 +106,13 @@ impl Valve {
                 if !std::mem::replace(&mut state.is_told, true) {
                     tracing::warn!(
                         runtime_id = self.runtime_id,
-                        "a container in blocking mode is paused until its log was sent"
+                        "pausing a container in blocking mode until its logs are delivered"
                     );
                 }
             }
             // It may have ended.
             Err(error) => {
-                tracing::debug!(runtime_id = self.runtime_id, %error, "a container cannot be paused");
+                tracing::debug!(runtime_id = self.runtime_id, %error, "cannot pause a container");
             }
         }
     }
@@ -121,7 +121,7 @@ impl Valve {
         match self.runtime.resume(&self.runtime_id).await {
             Ok(()) | Err(Error::NotFound(_)) => self.moved(state, Position::Open),
             Err(error) => {
-                tracing::debug!(runtime_id = self.runtime_id, %error, "a container cannot be resumed now");
+                tracing::debug!(runtime_id = self.runtime_id, %error, "cannot resume a container");
             }
         }
     }

@@ -120,7 +120,7 @@ pub(super) fn succeed(folder: &Path) -> io::Result<(UdpSocket, TcpListener)> {
         _ => None,
     });
     let mut sockets = rights.flatten();
-    let mut next = || sockets.next().ok_or_else(|| io::Error::other("no sockets came"));
+    let mut next = || sockets.next().ok_or_else(|| io::Error::other("no sockets were received"));
     let (datagrams, connections): (OwnedFd, OwnedFd) = (next()?, next()?);
     // It closes this when it is gone.
     let _ = stream.read(&mut [0]);

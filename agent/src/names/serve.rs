@@ -120,7 +120,7 @@ impl Resolver {
                     let Ok(permit) = Arc::clone(&self.questions).try_acquire_owned() else { continue };
                     let (resolver, sockets, question) =
                         (Arc::clone(&self), Arc::clone(&sockets), question.clone());
-                    self.scope.spawn("question for a name", OnError::Log, async move {
+                    self.scope.spawn("DNS query", OnError::Log, async move {
                         if let Some(answer) = resolver.pursue(&question, reply, false).await {
                             let _ = sockets.datagrams.send_to(&answer, peer).await;
                         }
@@ -140,7 +140,7 @@ impl Resolver {
                 continue;
             };
             let resolver = Arc::clone(&self);
-            self.scope.spawn("questions for names", OnError::Log, async move {
+            self.scope.spawn("DNS queries", OnError::Log, async move {
                 // It ends when whoever asks has no more questions.
                 let _ = resolver.converse(stream).await;
                 drop(permit);

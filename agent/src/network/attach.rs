@@ -32,7 +32,7 @@ impl Network {
         let address = self.reserve(task).await?;
         let holder = self.pauses.hold(task, Some(address)).await?;
         if !self.state.lock().members.get(&task.id).is_some_and(|member| member.is_attached) {
-            holder.pid.ok_or("its namespace is not on this host")?;
+            holder.pid.ok_or("its network namespace is not on this host")?;
             self.reconcile_for(&link::name(&task.id)).await?;
             if let Some(member) = self.state.lock().members.get_mut(&task.id) {
                 member.is_attached = true;

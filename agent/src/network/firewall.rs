@@ -57,10 +57,11 @@ impl Firewall {
             let is_repair = self.made.as_ref().is_some_and(|made| made.script == script);
             self.made = None;
             run("nft", &["-f", "-"], &script).await?;
-            let listing = self::listing().await.ok_or("the table is gone as soon as it is made")?;
+            let listing =
+                self::listing().await.ok_or("the nftables table disappeared right after it was created")?;
             self.made = Some(Made { script, listing });
             if is_repair {
-                tracing::info!("somebody changed the rules of the tasks' network; they are as they were");
+                tracing::info!("restored the task network's firewall rules, which were changed externally");
             }
         }
         forward()?;

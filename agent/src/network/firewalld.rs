@@ -38,14 +38,11 @@ impl Firewalld {
         if let Some(outcome) = self.lately(Instant::now()) {
             return outcome;
         }
-        tracing::info!(
-            zone = ZONE,
-            "firewalld gets a zone for the links of tasks, and reads its configuration again"
-        );
+        tracing::info!(zone = ZONE, "adding a firewalld zone for task interfaces and reloading firewalld");
         let began = Instant::now();
         let told = tell().await;
         if told.is_ok() {
-            tracing::info!(seconds = began.elapsed().as_secs(), "firewalld has the zone");
+            tracing::info!(seconds = began.elapsed().as_secs(), "the firewalld zone is configured");
         }
         self.told = Some((Instant::now(), told.clone()));
         told

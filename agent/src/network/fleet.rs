@@ -65,7 +65,8 @@ impl Fleet {
         let block =
             Some(&message.block).filter(|text| !text.is_empty()).map(|text| block(text)).transpose()?;
         let peer = |peer: &wire::NetworkPeer| {
-            let address = peer.address.parse().map_err(|_| format!("{:?} is no address", peer.address))?;
+            let address =
+                peer.address.parse().map_err(|_| format!("{:?} is not a valid address", peer.address))?;
             let public_key = peer.public_key.parse().ok();
             Ok::<_, String>(Peer { block: self::block(&peer.block)?, address, public_key })
         };
@@ -99,13 +100,13 @@ fn id(text: &str) -> Result<String, String> {
     let is_plain = text.strip_prefix("sg-").is_some_and(|rest| {
         !rest.is_empty() && rest.len() <= 17 && rest.bytes().all(|one| one.is_ascii_alphanumeric())
     });
-    if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} is no id of a security group")) }
+    if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a valid security group ID")) }
 }
 
 fn group(message: &wire::SecurityGroupRules) -> Result<Group, String> {
     let rules = |rules: &[wire::SecurityGroupRule]| rules.iter().map(rule).collect::<Result<_, _>>();
     let members = message.members.iter();
-    let members = members.map(|text| text.parse().map_err(|_| format!("{text:?} is no address")));
+    let members = members.map(|text| text.parse().map_err(|_| format!("{text:?} is not a valid address")));
     Ok(Group {
         name: message.name.clone(),
         ingress: rules(&message.ingress)?,
@@ -120,9 +121,9 @@ fn rule(message: &wire::SecurityGroupRule) -> Result<Rule, String> {
         "tcp" => Some("tcp"),
         "udp" => Some("udp"),
         "icmp" => Some("icmp"),
-        other => return Err(format!("{other:?} is no protocol")),
+        other => return Err(format!("{other:?} is not a valid protocol")),
     };
-    let port = |port: u32| u16::try_from(port).map_err(|_| format!("{port} is no port"));
+    let port = |port: u32| u16::try_from(port).map_err(|_| format!("{port} is not a valid port"));
     let ports = match (port(message.from_port)?, port(message.to_port)?) {
         (0, 0) => None,
         ports => Some(ports),

@@ -15,10 +15,10 @@ pub(super) async fn configure(link: &TaskLink) -> Result<(), String> {
     let (pid, address) = (link.pid, link.address);
     let work = move || async move {
         let (connection, handle, _unasked) =
-            rtnetlink::new_connection().map_err(|error| format!("connect to the kernel: {error}"))?;
+            rtnetlink::new_connection().map_err(|error| format!("open a netlink connection: {error}"))?;
         // Cancel-safe: the connection is of no use once everything was asked.
         tokio::select! {
-            () = connection => Err("the connection to the kernel ended".to_owned()),
+            () = connection => Err("the netlink connection closed".to_owned()),
             done = set_up(&handle, address) => {
                 done.map_err(|error| format!("set up {INSIDE} of process {pid}: {error}"))
             }

@@ -170,7 +170,7 @@ impl Kernel {
             Step::AddTunnel(own) => return self.add_tunnel(*own).await,
             Step::SetTunnels(tunnels) => match &self.identity {
                 Some(identity) => return identity.set(tunnels).await,
-                None => return Err("this host has no key".to_owned()),
+                None => return Err("this host has no WireGuard key".to_owned()),
             },
             Step::AddOverlay(own) => self.add_overlay(*own).await,
             Step::AddressLink(name, own) => self.address(name, *own).await,
@@ -206,7 +206,9 @@ impl Kernel {
             .up()
             .build();
         let made = self.handle.link().add(outside).execute().await;
-        made.map_err(|error| format!("make a link into the namespace of process {}: {error}", link.pid))?;
+        made.map_err(|error| {
+            format!("create an interface in the network namespace of process {}: {error}", link.pid)
+        })?;
         let configured = inside::configure(link).await;
         if configured.is_err()
             && let Ok(index) = self.index(&link.name).await
@@ -230,7 +232,7 @@ impl Kernel {
     }
 
     async fn add_tunnel(&self, own: Ipv4Addr) -> Result<(), String> {
-        let told = |error: rtnetlink::Error| format!("make {TUNNEL}: {error}");
+        let told = |error: rtnetlink::Error| format!("create {TUNNEL}: {error}");
         match self.handle.link().add(LinkWireguard::new(TUNNEL).build()).execute().await {
             Err(error) if is_any(&error, &[Errno::OPNOTSUPP]) => tunnel::start().await?,
             made => made.map_err(told)?,

@@ -19,6 +19,6 @@ impl Lock {
         let taken = UnixListener::bind_addr(&name);
         taken
             .map(Self)
-            .map_err(|error| format!("another agent has the network of tasks on this host: {error}"))
+            .map_err(|error| format!("another agent manages the task network on this host: {error}"))
     }
 }

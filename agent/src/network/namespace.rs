@@ -37,14 +37,14 @@ impl Namespace {
             let _ = reply.send(self.enter().and_then(|()| block_on(work)));
         });
         spawned.map_err(|error| format!("start a thread: {error}"))?;
-        answer.await.map_err(|_| format!("what was to be done in {self:?} ended without a word"))?
+        answer.await.map_err(|_| format!("the thread in {self:?} exited without a result"))?
     }
 
     fn enter(self) -> Result<(), String> {
         match self {
             Self::Own => Ok(()),
             Self::New => {
-                unshare(CloneFlags::CLONE_NEWNET).map_err(|error| format!("make a namespace: {error}"))
+                unshare(CloneFlags::CLONE_NEWNET).map_err(|error| format!("create a namespace: {error}"))
             }
             Self::OfProcess(pid) => {
                 let path = format!("/proc/{pid}/ns/net");
@@ -53,7 +53,7 @@ impl Namespace {
                 let own = std::fs::metadata(OWN).map_err(told)?;
                 // The number of a process that ended may be another's by now.
                 if namespace.metadata().map_err(told)?.ino() == own.ino() {
-                    return Err(format!("{path} is no other namespace than this agent's"));
+                    return Err(format!("{path} is the agent's own namespace"));
                 }
                 setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|error| format!("enter {path}: {error}"))
             }

@@ -121,12 +121,11 @@ fn first() -> Launch {
 /// Whether a sandbox runs, and in the control group that Docker made for it: elsewhere it would keep no limit.
 fn looks_right(found: &Option<runtime::Container>) -> Result<(), String> {
     let running = found.as_ref().filter(|found| found.status == Status::Running);
-    let running = running.ok_or("it ends as soon as it is started")?;
+    let running = running.ok_or("it exited immediately")?;
     let groups = running.pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok());
     match groups {
         Some(groups) if groups.contains(&running.runtime_id) => Ok(()),
-        _ => {
-            Err("it is not in the control group that Docker made for it, and would keep no limits".to_owned())
-        }
+        _ => Err("it is not in the cgroup that Docker created for it, so its limits would not be enforced"
+            .to_owned()),
     }
 }

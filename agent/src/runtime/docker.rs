@@ -234,7 +234,7 @@ impl Runtime for Docker {
         {
             // It takes the limit without a word, and keeps nobody to it.
             tracing::info!(
-                "this engine has containerd's image store, which cannot limit the disk of containers"
+                "this engine uses the containerd image store, which does not support container disk limits"
             );
         }
         host::describe(&client, self.is_local()).await
@@ -321,7 +321,7 @@ impl Runtime for Docker {
         let mut created = create(limits_disk).await;
         if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_about_storage(error)) {
             // A property of the host: it is told once, and not asked for again.
-            tracing::info!(error = %error, "this engine cannot limit the disk of containers");
+            tracing::info!(error = %error, "this engine does not support container disk limits");
             self.can_limit_disk.store(false, Relaxed);
             created = create(false).await;
         }

@@ -216,7 +216,7 @@ impl Runtime for Sim {
     async fn create(&self, launch: &Launch) -> Result<String, Error> {
         let script = Script::of(launch.definition.image());
         if script.create_fails {
-            return Err(Error::Refused("the script says so".to_owned()));
+            return Err(Error::Refused("scripted failure".to_owned()));
         }
         let mut state = self.up()?;
         if let Some(id) = state.names.get(&launch.name) {
@@ -302,7 +302,7 @@ impl Runtime for Sim {
     }
 
     fn logs(&self, runtime_id: &str, _: LogOptions) -> BoxStream<'static, Result<LogRecord, Error>> {
-        let bytes = bytes::Bytes::from(format!("container {runtime_id} is simulated and says nothing\n"));
+        let bytes = bytes::Bytes::from(format!("container {runtime_id} is simulated and has no output\n"));
         let record = LogRecord {
             is_stderr: false,
             at_ns: self.clock.unix_ms().saturating_mul(1_000_000),

@@ -236,7 +236,7 @@ impl<'a> Stream<'a> {
         let reply = verdict.reply;
         if reply.verdict() == wire::manifest_reply::Verdict::Refused {
             self.parts.metrics.manifest_refused();
-            tracing::warn!(generation = reply.generation, reason = reply.reason, "manifest refused");
+            tracing::warn!(generation = reply.generation, reason = reply.reason, "manifest rejected");
         }
         self.push(Up::ManifestReply(reply))?;
         if let Some(set) = verdict.set {

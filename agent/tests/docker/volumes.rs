@@ -100,10 +100,7 @@ async fn a_file_system_is_mounted_over_nfs() {
     let unknown = host.want(mounted("true", volume("fs-2"))).await;
     let refused = host.until_status(&unknown, "STOPPED").await;
     let reason = &refused.containers[0].reason;
-    assert!(
-        reason.starts_with("ResourceInitializationError: volume files: this host does not know"),
-        "{reason}"
-    );
+    assert!(reason.starts_with("ResourceInitializationError: volume files: file system "), "{reason}");
 
     // No server answers at that address: the engine is told to mount it, and the task fails with what it says.
     let known = host.want(mounted("true", volume("fs-1"))).await;

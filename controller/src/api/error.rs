@@ -41,8 +41,9 @@ pub(crate) const METRIC_LIMIT: &str = Exception::AlarmLimitExceeded.name();
 pub(crate) const THROTTLING: &str = Exception::Throttling.name();
 
 /// What a caller is told when nobody can say whether the request was carried out.
-const UNKNOWN_RESULT: &str = "The result of this request is unknown: it may have been carried out, or may still \
-     be. Describe the resource before trying again; a request with a clientToken can be repeated safely.";
+const UNKNOWN_RESULT: &str = "\
+    The result of this request is unknown: it may have been applied, or may still be. Describe the \
+     resource before retrying; a request with a clientToken can be retried safely.";
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,10 +61,10 @@ pub(crate) enum Error {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The command was carried out, and this controller has not seen it yet.
-    #[error("The request was carried out, but this controller is too far behind to show the result.")]
+    #[error("The request succeeded, but this controller is too far behind to return the result.")]
     Behind,
     /// The command was carried out, and what it was about was gone before it could be shown.
-    #[error("The request was carried out, but {0} was removed before it could be shown.")]
+    #[error("The request succeeded, but {0} was deleted before it could be returned.")]
     Vanished(&'static str),
 }
 
@@ -74,13 +75,13 @@ pub(crate) enum Unauthenticated {
     #[error("The access key {0} is not known to this cluster.")]
     UnknownKey(String),
     /// The key is known, and its secret cannot be read with this controller's sealing key.
-    #[error("The secret of access key {0} cannot be read: this controller has another sealing key.")]
+    #[error("The secret of access key {0} cannot be decrypted: this controller has a different sealing key.")]
     Unreadable(String),
     /// The temporary credentials are no longer valid.
     #[error("The security token included in the request is expired")]
     SessionExpired,
     /// The token is not valid.
-    #[error("The request was refused: {0}.")]
+    #[error("The request was rejected: {0}.")]
     Token(#[from] token::Error),
     /// The call came past the layer that knows callers.
     #[error("The request carries no principal.")]
@@ -266,11 +267,12 @@ fn proposed(error: &ProposeError) -> Status {
         ProposeError::NoLeader => retry_later(Code::Unavailable, server, Unavailable(error.to_string())),
         ProposeError::Overloaded => throttled(),
         ProposeError::TooNew => {
-            let message = "This needs a newer version than some controllers have. Upgrade all of them.";
+            let message =
+                "This feature requires a newer version on some controllers. Upgrade all controllers.";
             status(Code::FailedPrecondition, Exception::Client.name(), message)
         }
         ProposeError::TooLarge { bytes } => {
-            let message = format!("The request is too large: what it would change takes {bytes} bytes.");
+            let message = format!("The request is too large: the resulting change is {bytes} bytes.");
             status(Code::InvalidArgument, Exception::InvalidParameter.name(), message)
         }
     }
@@ -279,7 +281,7 @@ fn proposed(error: &ProposeError) -> Status {
 /// What is left of a rejection after validating again did not help: a race that was lost too often, or a defect.
 fn rejected(rejection: &Rejection) -> Status {
     let lost = |what: &str| {
-        let message = format!("{what} was changed by others while this request was carried out. Try again.");
+        let message = format!("{what} was modified concurrently. Try again.");
         retry_later(Code::Aborted, Exception::Client.name(), message)
     };
     match rejection {
@@ -290,7 +292,7 @@ fn rejected(rejection: &Rejection) -> Status {
             retry_later(Code::Aborted, Exception::Client.name(), message)
         }
         Rejection::Gone { kind, id } => lost(&format!("The {kind} {id}")),
-        Rejection::AddressesTaken { .. } => lost("The network of tasks"),
+        Rejection::AddressesTaken { .. } => lost("The task network"),
         Rejection::Malformed(_) => status(Code::Internal, Exception::Server.name(), rejection),
     }
 }
@@ -309,12 +311,13 @@ fn retry_later(code: Code, reason: &str, message: impl ToString) -> Status {
 
 /// Too many calls or streams at a time.
 pub(crate) fn throttled() -> Status {
-    ApiError::new(Exception::Throttling, "Rate exceeded: too many requests at a time.").into_status()
+    ApiError::new(Exception::Throttling, "Rate exceeded: too many concurrent requests.").into_status()
 }
 
 /// Too many calls with one access key.
 pub(crate) fn key_throttled() -> Status {
-    ApiError::new(Exception::Throttling, "Rate exceeded: too many requests of this access key.").into_status()
+    ApiError::new(Exception::Throttling, "Rate exceeded: too many requests for this access key.")
+        .into_status()
 }
 
 /// A client of WatchEvents that was too slow.
@@ -322,14 +325,14 @@ pub(crate) fn lagged() -> Status {
     status(
         Code::DataLoss,
         Exception::Server.name(),
-        "Events were dropped before they could be sent: they were read too slowly. Open the stream again.",
+        "Events were dropped because the client read them too slowly. Open the stream again.",
     )
 }
 
 /// The reason to add to an error that the gRPC library made by itself, which names none.
 pub(crate) fn with_reason(bare: &Status) -> Status {
     let (reason, message) = match bare.code() {
-        Code::Unimplemented => (UNKNOWN_OPERATION, "The operation is not known."),
+        Code::Unimplemented => (UNKNOWN_OPERATION, "Unknown operation."),
         Code::OutOfRange => (Exception::InvalidParameter.name(), bare.message()),
         // What the library calls internal is a message that it could not read.
         Code::Internal => (SERIALIZATION, bare.message()),

@@ -228,11 +228,11 @@ impl Shared {
             };
             match proposed {
                 Err(error @ (ProposeError::NoLeader | ProposeError::Overloaded)) if term.is_some() => {
-                    debug!(%error, "it is decided again, and proposed for longer");
+                    debug!(%error, "validating the request again and retrying the proposal");
                 }
                 Ok((_, outcome)) if started_none(&outcome, tasks) && lost < RACES_PER_CALL => {
                     lost += 1;
-                    debug!(lost, "others took the room that was there");
+                    debug!(lost, "a concurrent request took the capacity; retrying placement");
                 }
                 Ok((revision, outcome)) => {
                     let after = self.caught_up(revision).await?.in_region(caller.region.as_ref());
@@ -240,7 +240,7 @@ impl Shared {
                 }
                 Err(ProposeError::Rejected(rejection)) if lost < races(&rejection) => {
                     lost += 1;
-                    debug!(%rejection, lost, "somebody else was faster");
+                    debug!(%rejection, lost, "conflict with a concurrent request; retrying");
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -56,14 +56,14 @@ impl Metrics {
             in_flight: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("api");
-        registry.register("calls", "Calls that were answered", metrics.calls.clone());
+        registry.register("calls", "Completed API requests", metrics.calls.clone());
         registry.register_with_unit(
             "call_duration",
-            "Time from the arrival of a call to the beginning of its answer",
+            "Time from receiving a request to the start of its response",
             Unit::Seconds,
             metrics.seconds.clone(),
         );
-        registry.register("calls_in_flight", "Calls that are being carried out", metrics.in_flight.clone());
+        registry.register("calls_in_flight", "API requests in progress", metrics.in_flight.clone());
         metrics
     }
 

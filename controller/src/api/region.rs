@@ -22,7 +22,7 @@ pub(crate) async fn choose(State(regions): State<Regions>, mut request: Request,
             next.run(request).await
         }
         None => {
-            let text = format!("Region {named:?} is not served here; these are: {}.", regions.names());
+            let text = format!("Region {named:?} is not enabled. Enabled regions: {}.", regions.names());
             ApiError::invalid(text).into_status().into_http()
         }
     }

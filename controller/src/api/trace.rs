@@ -41,7 +41,7 @@ async fn answer(request: Request, next: Next) -> Response {
     match status {
         // Nothing that a caller sends may lead here: somebody must look.
         Some(status) if code == Code::Internal && !is_of_the_library(&status) => {
-            error!(error = status.message(), "a call failed");
+            error!(error = status.message(), "a request failed");
         }
         _ => debug!(?code, elapsed_us, "answered"),
     }
@@ -56,12 +56,9 @@ fn is_of_the_library(status: &Status) -> bool {
 
 /// A defect in one handler is one caller's failure, not that of every call on its connection.
 fn crashed() -> Response {
-    ApiError::new(
-        Exception::Server,
-        "The request could not be carried out, because of a defect of this controller.",
-    )
-    .into_status()
-    .into_http()
+    ApiError::new(Exception::Server, "The request failed because of an internal error in this controller.")
+        .into_status()
+        .into_http()
 }
 
 fn span(request: &Request) -> Span {

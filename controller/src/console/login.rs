@@ -92,7 +92,7 @@ fn with_cookie(mut response: Response, cookie: String) -> Response {
 }
 
 fn not_known() -> Fault {
-    Fault::new("UnrecognizedClientException", "The access key and its secret do not fit together.")
+    Fault::new("UnrecognizedClientException", "The access key ID or secret access key is incorrect.")
 }
 
 // === impl Console ===
@@ -109,7 +109,7 @@ impl Console {
         let ours = cookies.filter_map(|cookie| cookie.split_once('=')).find(|(other, _)| *other == name);
         let mut parts = ours.map(|(_, value)| value.splitn(3, '.')).into_iter().flatten();
         let (Some(id), Some(secret), Some(token)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(Fault::new("UnrecognizedClientException", "Nobody is logged in."));
+            return Err(Fault::new("UnrecognizedClientException", "You are not logged in."));
         };
         let held = self.authenticator.credentials(id, Some(token), self.clock.unix_ms());
         let held = held.map_err(|error| Fault::from(&error.into_status()))?;
@@ -130,7 +130,7 @@ impl Console {
             Proof::Link { token } => {
                 let principal = self.authenticator.principal(&token);
                 let principal = principal.map_err(|error| Fault::from(&error.into_status()))?;
-                let used = || Fault::new("ExpiredTokenException", "This link was used already.");
+                let used = || Fault::new("ExpiredTokenException", "This login link has already been used.");
                 self.attempts.use_up(token, now_unix_ms).then_some(principal).ok_or_else(used)
             }
         }
@@ -179,7 +179,7 @@ impl Attempts {
     /// Refuses whoever was wrong too often of late.
     fn check(&self, from: IpAddr, now_unix_ms: i64) -> Result<(), Fault> {
         let failed = self.failed.lock().get(&(period(now_unix_ms), from)).copied().unwrap_or_default();
-        if failed < LOGIN_ATTEMPTS { Ok(()) } else { Err(Fault::too_many("attempts to log in")) }
+        if failed < LOGIN_ATTEMPTS { Ok(()) } else { Err(Fault::too_many("login attempts")) }
     }
 
     fn note(&self, from: IpAddr, now_unix_ms: i64) {

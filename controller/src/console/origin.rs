@@ -14,14 +14,15 @@ pub(super) fn check(headers: &HeaderMap) -> Result<(), Fault> {
     if is_ours {
         Ok(())
     } else {
-        Err(Fault::new("AccessDeniedException", "The request is from another site."))
+        Err(Fault::new("AccessDeniedException", "Cross-site requests are not allowed."))
     }
 }
 
 /// The same, for what changes something.
 pub(super) fn check_change(headers: &HeaderMap) -> Result<(), Fault> {
     check(headers)?;
-    let missing = || Fault::new("AccessDeniedException", format!("The request has no header {MARK}."));
+    let missing =
+        || Fault::new("AccessDeniedException", format!("The request is missing the {MARK} header."));
     headers.contains_key(MARK).then_some(()).ok_or_else(missing)
 }
 

@@ -41,13 +41,13 @@ pub(super) fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Fault> {
             let mut reader = GzDecoder::new(&*body).take(limit.saturating_add(1));
             reader
                 .read_to_end(&mut unpacked)
-                .map_err(|_| Fault::malformed("The body is not what gzip makes."))?;
+                .map_err(|_| Fault::malformed("The request body is not valid gzip."))?;
             if unpacked.len() > REQUEST_BYTES {
                 return Err(Fault::too_large(REQUEST_BYTES));
             }
             Ok(unpacked.into())
         }
-        Some(_) => Err(Fault::malformed("The Content-Encoding is not known: send gzip, or none.")),
+        Some(_) => Err(Fault::malformed("Unsupported Content-Encoding: use gzip or none.")),
     }
 }
 
@@ -60,7 +60,7 @@ impl Room {
 
     /// All of a body, if it ends in time and there is room for it.
     pub(crate) async fn collect(&self, body: Body) -> Result<Collected, Fault> {
-        let slow = |_| Fault::malformed("The request did not arrive in time.");
+        let slow = |_| Fault::malformed("Timed out reading the request.");
         timeout(BODY_DEADLINE, self.read(Limited::new(body, REQUEST_BYTES))).await.map_err(slow)?
     }
 
@@ -69,7 +69,7 @@ impl Room {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {
                 true => Fault::too_large(REQUEST_BYTES),
-                false => Fault::malformed("The request ended early."),
+                false => Fault::malformed("The request body is truncated."),
             })?;
             let Ok(data) = frame.into_data() else { continue };
             let more = self.take(data.len())?;

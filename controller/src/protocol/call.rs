@@ -37,7 +37,7 @@ pub(super) async fn call(
     }
     let mut frame = body.to_bytes();
     if frame.len() < PREFIX_BYTES {
-        return Err(Fault::from(&Status::internal("an answer without a message")));
+        return Err(Fault::from(&Status::internal("the response has no message")));
     }
     Ok(frame.split_off(PREFIX_BYTES))
 }

@@ -44,7 +44,7 @@ pub(super) fn read(message: Index, body: &[u8]) -> Result<Vec<u8>, Mistake> {
 }
 
 fn to_json(document: Cbor) -> Result<Value, Mistake> {
-    let wrong = || Mistake::Malformed("The document has something that no message has.".to_owned());
+    let wrong = || Mistake::Malformed("The document contains an unsupported CBOR value.".to_owned());
     Ok(match document {
         Cbor::Null => Value::Null,
         Cbor::Bool(truth) => truth.into(),

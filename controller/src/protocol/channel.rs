@@ -83,7 +83,7 @@ impl Channels {
         let granted = self.parts.authenticator.granted(&opening.token_value, self.parts.clock.unix_ms());
         let Some((granted, principal)) = granted.filter(|(granted, _)| granted.session_id == session_id)
         else {
-            debug!(session = session_id, "a data channel was not opened: its token is not valid");
+            debug!(session = session_id, "rejected a data channel: invalid token");
             return;
         };
         match self.parts.sessions.resume(&session_id, Line::of_socket(socket)).await {
@@ -101,7 +101,7 @@ impl Channels {
         self.parts.shutdown.spawn("data channel", OnError::Log, async move {
             let passed = conduits.resume_channel(&session_id, line);
             if token.run_until_cancelled(passed).await == Some(false) {
-                debug!(session = session_id, "a data channel was not resumed: the session is over");
+                debug!(session = session_id, "cannot resume a data channel: the session has ended");
             }
             Ok::<(), Infallible>(())
         });

@@ -114,7 +114,7 @@ impl Codec {
         id: &RequestId,
     ) -> Result<Response, Fault> {
         let mut document = Vec::with_capacity(message.len() * 2);
-        let unreadable = |_| Fault::new("ServerException", "The answer could not be written.");
+        let unreadable = |_| Fault::new("ServerException", "The response could not be encoded.");
         let times = match self {
             Self::Json | Self::Cbor => Times::EpochSeconds,
             Self::Query(_) => Times::Rfc3339,

@@ -74,7 +74,7 @@ fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {
 fn written(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
     let mut document = Vec::with_capacity(message.len() * 2);
     json::write(operation.output, message, Times::EpochSeconds, &mut document)
-        .map_err(|_| Fault::new("ServerException", "The answer could not be written."))?;
+        .map_err(|_| Fault::new("ServerException", "The response could not be encoded."))?;
     Ok(document)
 }
 

@@ -61,7 +61,7 @@ fn event(operation: &Operation, message: &[u8]) -> Bytes {
     let value = written.and_then(|_| serde_json::from_slice::<serde_json::Map<_, _>>(&document).ok());
     match value.and_then(|members| members.into_iter().next()) {
         Some((name, value)) => frame("event", &name, value.to_string().into_bytes()),
-        None => fault(&Fault::new("ServerException", "An event could not be written.")),
+        None => fault(&Fault::new("ServerException", "An event could not be encoded.")),
     }
 }
 

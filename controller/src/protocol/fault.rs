@@ -29,8 +29,8 @@ impl Fault {
     pub(crate) fn not_served(operation: &str) -> Self {
         match operation {
             "AmazonSQS.GetQueueUrl" => Self::new("QueueDoesNotExist", "The specified queue does not exist."),
-            "" => Self::new(error::UNKNOWN_OPERATION, "The operation is not known."),
-            _ => Self::new(error::UNKNOWN_OPERATION, format!("The operation {operation} is not known.")),
+            "" => Self::new(error::UNKNOWN_OPERATION, "Unknown operation."),
+            _ => Self::new(error::UNKNOWN_OPERATION, format!("Unknown operation {operation}.")),
         }
     }
 
@@ -43,7 +43,7 @@ impl Fault {
     }
 
     pub(crate) fn too_many(what: &str) -> Self {
-        Self::new(error::THROTTLING, format!("Rate exceeded: too many {what} at a time."))
+        Self::new(error::THROTTLING, format!("Rate exceeded: too many concurrent {what}."))
     }
 
     /// What the error table says.

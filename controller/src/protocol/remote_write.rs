@@ -43,13 +43,13 @@ pub(super) async fn write(State(endpoint): State<Arc<Endpoint>>, request: Reques
     let id = RequestId::new(endpoint.entropy.u128());
     let content = header(request.headers(), header::CONTENT_TYPE.as_str());
     if content.contains("write.v2") {
-        let said = "Remote write 2.0 is not taken: send 1.0.";
+        let said = "Remote write 2.0 is not supported: use 1.0.";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, said).into_response();
     }
     match endpoint.take(request, &id).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(fault) => {
-            debug!(request_id = %id, exception = fault.name, error = fault.message, "samples were refused");
+            debug!(request_id = %id, exception = fault.name, error = fault.message, "samples were rejected");
             let status = match fault.name.as_str() {
                 error::THROTTLING => StatusCode::TOO_MANY_REQUESTS,
                 _ => fault.status(),

@@ -83,7 +83,9 @@ impl<'a> Authorization<'a> {
     /// The header of a request.
     pub fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let value = headers.get(header::AUTHORIZATION).ok_or(Refusal::Missing)?;
-        let value = value.to_str().map_err(|_| Refusal::Incomplete("Authorization is not a text.".into()))?;
+        let value = value
+            .to_str()
+            .map_err(|_| Refusal::Incomplete("The Authorization header is not valid text.".into()))?;
         Self::parse(value)
     }
 

@@ -99,7 +99,7 @@ pub enum Storage {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// No leader could be asked before the time was over.
-    #[error("no leader confirmed the read in time: {0}")]
+    #[error("timed out waiting for the leader to confirm the read: {0}")]
     NoLeader(String),
     /// The leader answered, and this controller did not catch up in time.
     #[error("this controller is behind: it did not reach revision {0} in time")]

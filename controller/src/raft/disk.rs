@@ -66,13 +66,13 @@ pub enum DiskError {
         what: &'static str,
     },
     /// A part of the log is missing.
-    #[error("the log has a hole before entry {before}")]
+    #[error("the log has a gap before entry {before}")]
     Hole {
         /// The entry after it.
         before: u64,
     },
     /// The end of the log is missing.
-    #[error("the log ends {}, and reached entry {synced} before", after(*.last))]
+    #[error("the log ends {}, but had previously reached entry {synced}", after(*.last))]
     Short {
         /// The newest entry that is there.
         last: Option<u64>,
@@ -80,7 +80,7 @@ pub enum DiskError {
         synced: u64,
     },
     /// The newest vote is missing: another one could be given in the same term.
-    #[error("the newest vote is gone")]
+    #[error("the latest vote is missing")]
     VoteLost,
 }
 

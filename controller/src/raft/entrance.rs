@@ -133,7 +133,11 @@ pub(super) async fn open(dir: &Path, setup: &Setup, peers: &Peers) -> Result<Ope
             drop(found);
             let kept =
                 set_aside(dir).map_err(|source| StartError::SetAside { path: dir.to_owned(), source })?;
-            warn!(reason, kept = %kept.display(), "the data of this controller is not used any more; it joins its cluster anew");
+            warn!(
+                reason,
+                kept = %kept.display(),
+                "quarantined this controller's data; rejoining the cluster"
+            );
             let standing = known(Standing { generation, ..Standing::default() });
             Ok(Opened { stores: stores(dir, &setup.entropy).await?, standing, joining: Some(joining()) })
         }
@@ -163,7 +167,7 @@ async fn settle(
             verdict => return Ok((verdict, heard)),
         };
         if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
-            warn!(reason, "this controller does not take part");
+            warn!(reason, "this controller cannot join the cluster yet");
             setup.readiness.set_ready(false, &*reason);
             told = Some(Instant::now());
         }
@@ -180,8 +184,9 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
         return match leader {
             Some(_) => Verdict::StartOver(damage.clone()),
             None => Verdict::Wait(format!(
-                "the data of this controller is damaged: {damage}. It is filled again once the other controllers have a leader; if \
-                 they are gone for good, --recover begins the cluster again with what can be read"
+                "this controller's data is damaged: {damage}. It will be replicated again once the other \
+                 controllers have a leader; if they are permanently lost, use --recover to recover the \
+                 cluster from the readable data"
             )),
         };
     }
@@ -190,15 +195,14 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
     match own.last {
         None => Verdict::Join,
         Some(_) if !answer.takes_part && answer.generation > own.generation => Verdict::StartOver(format!(
-            "the cluster was begun again from what the controller at {} had",
+            "the cluster was recovered from the data of the controller at {}",
             leader.address
         )),
         Some(_) if !answer.takes_part && own.joins => {
             Verdict::StartOver("this controller was removed".to_owned())
         }
         Some(_) if !answer.takes_part => Verdict::Wait(
-            "this controller was removed from its cluster; start it with --join to have it take part again"
-                .to_owned(),
+            "this controller was removed from its cluster; start it with --join to rejoin".to_owned(),
         ),
         Some(last) if answer.acknowledged > Some(last) => Verdict::StartOver(format!(
             "the data is older than what this controller has acknowledged: it ends at entry {last} instead of {}",
@@ -255,7 +259,7 @@ fn keep_to_owner(dir: &Path) -> Result<(), StartError> {
     if mode & 0o077 != 0
         && let Err(error) = fs::set_permissions(dir, fs::Permissions::from_mode(mode & 0o700))
     {
-        warn!(path = %dir.display(), %error, "others can read the data of this controller");
+        warn!(path = %dir.display(), %error, "this controller's data directory is readable by other users");
     }
     Ok(())
 }
@@ -309,7 +313,7 @@ mod tests {
 
     #[test]
     fn what_is_there_is_used_unless_the_leader_knows_better() {
-        let damaged = Own { damage: Some("a hole".to_owned()), ..own(Some(9)) };
+        let damaged = Own { damage: Some("a gap".to_owned()), ..own(Some(9)) };
         let joins = Own { joins: true, ..own(Some(9)) };
         let is_over = |verdict| matches!(verdict, Verdict::StartOver(_));
         let waits = |verdict| matches!(verdict, Verdict::Wait(_));
@@ -334,7 +338,7 @@ mod tests {
             check_cluster(Path::new("d"), found, expected).map_err(|error| error.to_string())
         };
         assert_eq!([check("a", "a"), check("", "a"), check("a", "")], [Ok(()), Ok(()), Ok(())]);
-        assert!(check("a", "b").is_err_and(|error| error.contains("is of cluster a")));
+        assert!(check("a", "b").is_err_and(|error| error.contains("belongs to cluster a")));
     }
 
     #[test]

@@ -73,14 +73,14 @@ impl Forwarder {
         let answer =
             answer.map_err(|_elapsed| Refusal::Unknown)?.map_err(|status| refusal(leader, &status))?;
         decode(&answer.get_ref().reply).map_err(|error| {
-            warn!(leader = %leader.id, %error, "the leader's answer to proposals cannot be read");
+            warn!(leader = %leader.id, %error, "cannot decode the leader's response to proposals");
             Refusal::Unknown
         })
     }
 }
 
 fn refusal(leader: &Leader, status: &Status) -> Refusal {
-    debug!(leader = %leader.id, %status, "the leader did not take proposals");
+    debug!(leader = %leader.id, %status, "the leader did not accept proposals");
     match status.code() {
         _ if !is_certainly_undone(status) => Refusal::Unknown,
         Code::ResourceExhausted => Refusal::Overloaded,

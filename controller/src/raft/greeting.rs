@@ -30,7 +30,8 @@ pub(super) struct Heard {
 /// Its cluster was begun again from what another controller had, and goes on without this one's data.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the cluster was begun again from what the controller at {leader} had; this one joins it with its next start"
+    "the cluster was recovered from the data of the controller at {leader}; this controller rejoins when it \
+     is restarted"
 )]
 pub(super) struct Superseded {
     leader: String,
@@ -132,7 +133,7 @@ impl Consensus {
                     let address = self.peers().place(leader.id, &leader.address);
                     self.ask_to_join(&address).await.map(drop)
                 };
-                debug!(now = self.address(), ?told, "telling the others of a changed address");
+                debug!(now = self.address(), ?told, "announcing a changed address to the other controllers");
             }
             self.look_for_silent().await?;
             let pause = if is_settled { SILENT_PERIOD } else { backoff.next_delay() };

@@ -85,10 +85,10 @@ fn update(before: &mut Leadership, now: Leadership) -> bool {
 fn tell(before: &Leadership, now: &Leadership) {
     let term = now.term;
     match (&now.leader, before.is_leader, now.is_leader) {
-        (_, false, true) => info!(term, "this controller leads"),
-        (_, true, false) => info!(term, "this controller leads no more"),
+        (_, false, true) => info!(term, "this controller is the leader"),
+        (_, true, false) => info!(term, "this controller is no longer the leader"),
         (Some(leader), false, false) if before.leader.as_ref() != Some(leader) => {
-            info!(term, leader = %leader.id, address = leader.address, "another controller leads");
+            info!(term, leader = %leader.id, address = leader.address, "another controller is the leader");
         }
         _ => {}
     }

@@ -49,13 +49,15 @@ impl Consensus {
         if !unable.is_empty() {
             debug!(
                 controllers = unable.join(", "),
-                "what is new waits until these have this version, or are removed"
+                "new features stay disabled until these controllers are upgraded or removed"
             );
             return;
         }
         match self.proposer().propose(Command::RaiseLevel(level::KNOWN)).await {
-            Ok(_) => info!(level = level::KNOWN, "every controller understands what is new in this version"),
-            Err(error) => debug!(%error, "the level of the log stays for now"),
+            Ok(_) => {
+                info!(level = level::KNOWN, "all controllers support this version; raised the feature level")
+            }
+            Err(error) => debug!(%error, "cannot raise the feature level yet"),
         }
     }
 }

@@ -317,7 +317,7 @@ fn drop_torn_entry(log: &sled::Tree, cut: Option<LogId>) -> Result<(Option<u64>,
         whole = if open.is_none() { Some(index) } else { whole };
     }
     if let Some((torn, _parts_left)) = open {
-        warn!(index = torn, "dropping a log entry that was not written in full");
+        warn!(index = torn, "dropping a partially written log entry");
         stored::remove_from(log, torn)?;
     }
     Ok((whole, footprint))

@@ -42,7 +42,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Only the leader can, and this is not it.
-    #[error("this controller does not lead")]
+    #[error("this controller is not the leader")]
     NotLeader,
     /// There is no such controller.
     #[error("there is no controller {0}")]
@@ -56,16 +56,16 @@ pub enum MembershipError {
         reason: String,
     },
     /// Another change is not finished. Ask again.
-    #[error("another change of the members is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     /// It has not caught up yet. Ask again.
     #[error("controller {0} has not caught up with the log yet")]
     CatchingUp(ControllerId),
     /// Nobody took it in.
-    #[error("no controller took this one in: {0}")]
+    #[error("no controller accepted the join request: {0}")]
     Refused(String),
     /// It does not understand what is in the log.
-    #[error("the controllers here are newer: install their version, then start this one again")]
+    #[error("the cluster's controllers run a newer version: upgrade this controller, then restart it")]
     TooOld,
     /// This controller is stopping.
     #[error("this controller is stopping")]
@@ -135,7 +135,7 @@ impl Consensus {
                         info!(controller_id = %self.id(), seed, members = members.len(), "joined the cluster");
                         return members;
                     }
-                    Err(error) => info!(seed, %error, "not taken in yet"),
+                    Err(error) => info!(seed, %error, "waiting to join the cluster"),
                 }
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -180,7 +180,7 @@ impl Consensus {
             voters.insert(id);
             // One step: the place of the former one is never a vote that is missing.
             self.change(ChangeMembers::ReplaceAllVoters(voters), false).await?;
-            info!(controller_id = %id, address, ?replaced, "a controller was taken in");
+            info!(controller_id = %id, address, ?replaced, "a controller was added");
             let former = self.former(id, address);
             if !former.is_empty() {
                 self.change(ChangeMembers::RemoveNodes(former), false).await?;
@@ -196,7 +196,7 @@ impl Consensus {
     ) -> Result<proto::JoinResponse, tonic::Status> {
         let leader = self.leadership().borrow().leader.clone();
         let leader = leader.filter(|leader| leader.id != self.id());
-        let leader = leader.ok_or_else(|| tonic::Status::unavailable("there is no leader at the moment"))?;
+        let leader = leader.ok_or_else(|| tonic::Status::unavailable("the cluster has no leader"))?;
         let call = self.peers().client(&leader.address).join(request_for(leader.id, request)).await;
         call.map(tonic::Response::into_inner)
     }
@@ -281,7 +281,7 @@ impl Consensus {
             let _alone = self.changing_members().lock().await;
             if is_begun(&self.raft().metrics().borrow()) {
                 let finished = self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
-                debug!(?finished, "finishing a change of members that was interrupted");
+                debug!(?finished, "finishing an interrupted membership change");
             }
             tokio::time::sleep(JOIN_BACKOFF_BASE).await;
         }
@@ -307,11 +307,11 @@ impl Consensus {
             .collect();
         let answering = rest.len() - silent.len();
         if rest.is_empty() {
-            return Err(MembershipError::NoMajority { id, reason: "it is the only one".to_owned() });
+            return Err(MembershipError::NoMajority { id, reason: "it is the only controller".to_owned() });
         }
         if answering * 2 <= rest.len() {
             let reason = format!(
-                "of the {} others only {answering} could be counted on; silent: {}",
+                "quorum would be lost: of the {} others only {answering} are reachable; unreachable: {}",
                 rest.len(),
                 silent.join(", ")
             );
@@ -327,7 +327,7 @@ impl Consensus {
 
     async fn say_farewell(&self, id: ControllerId) {
         let heard = self.wait_for_log(id, Instant::now() + FAREWELL, 0).await;
-        debug!(controller_id = %id, heard = heard.is_ok(), "a controller lost its vote");
+        debug!(controller_id = %id, heard = heard.is_ok(), "a controller is no longer a voter");
     }
 
     /// Until the log of `id` is no more than `behind` entries behind what the log of this controller is now.

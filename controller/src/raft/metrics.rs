@@ -20,7 +20,7 @@ impl Consensus {
     pub fn register_metrics(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("berth_raft");
         if let Some(seconds) = self.sync_seconds() {
-            registry.register("log_sync_seconds", "How long it took to make log entries durable", seconds);
+            registry.register("log_sync_seconds", "Time to sync log entries to disk", seconds);
         }
         registry.register_collector(Box::new(Gauges(self.clone())));
     }
@@ -46,36 +46,37 @@ impl Gauges {
         let others = metrics.membership_config.nodes().filter(|(id, _)| leads && **id != self.0.id());
         let silent = count(others.filter(|(id, _)| !self.0.is_reachable(**id)).count());
         let mut values = vec![
-            ("term", "The newest term known", number(metrics.current_term)),
-            ("is_leader", "Whether this controller leads", i64::from(leads)),
+            ("term", "Current Raft term", number(metrics.current_term)),
+            ("is_leader", "Whether this controller is the leader", i64::from(leads)),
             ("has_leader", "Whether a leader is known", i64::from(metrics.current_leader.is_some())),
-            ("members", "Controllers that take part", count(metrics.membership_config.nodes().count())),
-            (
-                "voters",
-                "Controllers that count towards the majority",
-                count(metrics.membership_config.voter_ids().count()),
-            ),
-            ("silent_members", "Controllers that do not answer the leader; 0 elsewhere", silent),
+            ("members", "Controllers in the cluster", count(metrics.membership_config.nodes().count())),
+            ("voters", "Voting controllers", count(metrics.membership_config.voter_ids().count())),
+            ("silent_members", "Controllers that the leader cannot reach; 0 on followers", silent),
             (
                 "last_log_index",
-                "Index of the newest log entry here",
+                "Index of this controller's last log entry",
                 number(metrics.last_log_index.unwrap_or(0)),
             ),
-            ("applied_index", "Revision of the state here", index(metrics.last_applied)),
-            ("snapshot_index", "Index of the newest entry in a snapshot here", index(metrics.snapshot)),
-            ("purged_index", "Index of the newest entry deleted from the log here", index(metrics.purged)),
+            ("applied_index", "Revision of this controller's state", index(metrics.last_applied)),
             (
-                "proposals_in_flight",
-                "Proposals whose outcome is waited for",
-                count(self.0.submitter().in_flight()),
+                "snapshot_index",
+                "Index of the last entry in this controller's snapshot",
+                index(metrics.snapshot),
             ),
+            (
+                "purged_index",
+                "Index of the last entry purged from this controller's log",
+                index(metrics.purged),
+            ),
+            ("proposals_in_flight", "Pending proposals", count(self.0.submitter().in_flight())),
         ];
         values.extend(
-            silence.map(|ms| ("quorum_silence_ms", "Since a majority last answered the leader", number(ms))),
+            silence.map(|ms| {
+                ("quorum_silence_ms", "Time since a quorum last responded to the leader", number(ms))
+            }),
         );
-        values.extend(
-            self.0.disk_bytes().map(|bytes| ("disk_bytes", "Size of the log's files", number(bytes))),
-        );
+        values
+            .extend(self.0.disk_bytes().map(|bytes| ("disk_bytes", "Size of the log files", number(bytes))));
         values
     }
 }

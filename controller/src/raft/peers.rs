@@ -113,7 +113,7 @@ impl Peers {
         let contact = Contact { heard: Some(Instant::now()), ..Contact::default() };
         let before = self.state.lock().contacts.insert(id, contact);
         if before.is_some_and(|before| before.is_told) {
-            info!(controller_id = %id, "a controller answers again");
+            info!(controller_id = %id, "a controller is reachable again");
         }
     }
 
@@ -128,7 +128,7 @@ impl Peers {
         let failing = *contact.failing.get_or_insert_with(Instant::now);
         if !contact.is_told && failing.elapsed() > self.silence_max {
             contact.is_told = true;
-            warn!(controller_id = %id, %error, "a controller does not answer");
+            warn!(controller_id = %id, %error, "a controller is unreachable");
         }
     }
 

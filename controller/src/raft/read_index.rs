@@ -30,7 +30,7 @@ pub(super) enum RoundError {
     #[error("there is no leader")]
     NoLeader,
     /// The leader could not be asked, or could not find out whether it still leads.
-    #[error("the leader cannot tell: {0}")]
+    #[error("the leader cannot confirm the read: {0}")]
     Unconfirmed(String),
     /// This controller is stopping.
     #[error("this controller is stopping")]
@@ -109,7 +109,7 @@ impl Rounds {
         let request = ReadIndexRequest { is_for_change: self.is_for_changes };
         let call = client.read_index(request_for(leader.id, request));
         let answered = tokio::time::timeout(self.timeout, call).await;
-        let answered = answered.map_err(|_elapsed| RoundError::Unconfirmed("no answer".to_owned()))?;
+        let answered = answered.map_err(|_elapsed| RoundError::Unconfirmed("no response".to_owned()))?;
         let answer = answered.map_err(|status| RoundError::Unconfirmed(status.message().to_owned()))?;
         let ReadIndexResponse { index, term } = answer.into_inner();
         Ok(Index { revision: index, term: Some(term).filter(|term| *term != 0) })

@@ -44,13 +44,13 @@ pub enum Salvage {
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
     /// It need not.
-    #[error("the cluster has a leader, {leader}: without --recover this controller takes part in it again")]
+    #[error("the cluster has a leader, {leader}: start this controller without --recover to rejoin it")]
     Needless {
         /// Its address.
         leader: String,
     },
     /// There is nothing to begin with.
-    #[error("there is no data in {} to recover; `--restore FILE` begins with a backup", path.display())]
+    #[error("there is no data in {} to recover; use `--restore FILE` to restore a backup", path.display())]
     Nothing {
         /// Where it should be.
         path: PathBuf,
@@ -74,7 +74,7 @@ pub enum SalvageError {
         source: backup::Error,
     },
     /// The new data cannot be put in its place.
-    #[error("cannot exchange the data in {}", path.display())]
+    #[error("cannot replace the data in {}", path.display())]
     Exchange {
         /// Where.
         path: PathBuf,
@@ -126,14 +126,14 @@ pub(super) async fn run(
     if done.starts_with(source.flag()) || done.starts_with("revision") {
         info!(
             flag = source.flag(),
-            "the cluster was begun again before; start this controller without the flag before it is to do so once more"
+            "the cluster was already recovered; restart this controller without the flag before using it again"
         );
         return Ok(());
     }
     let before = Standing::read(dir);
     let (state, generation) = match source {
         Salvage::Backup(file) | Salvage::Either(file) if has_log => {
-            info!(backup = %file.display(), "this controller has data, so the backup is not read");
+            info!(backup = %file.display(), "this controller already has data; ignoring the backup");
             return Ok(());
         }
         Salvage::Backup(file) | Salvage::Either(file) => read(file, &setup.origin.cluster_id, dir)?,
@@ -153,7 +153,7 @@ pub(super) fn forget(dir: &Path) {
     if let Err(error) =
         forgotten.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
     {
-        warn!(%error, "cannot forget how this cluster was begun again");
+        warn!(%error, "cannot remove the recovery marker");
     }
 }
 
@@ -210,8 +210,9 @@ async fn what_is_left(dir: &Path, setup: &Setup) -> Result<State, StartError> {
     warn!(
         revision = state.revision(),
         damage,
-        "the cluster begins again with what this controller has; what only the others had acknowledged is lost: the last \
-         seconds before they went, and what came later if this one had been away"
+        "recovering the cluster from this controller's data; writes that only other controllers had \
+         acknowledged are lost: the last seconds before they failed, and everything since this controller \
+         was last connected"
     );
     Ok(state)
 }
@@ -226,7 +227,7 @@ fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(State, u64), Start
     check(dir, &state, cluster_id)?;
     warn!(
         backup = %file.display(), taken_at_ms = header.taken_at_ms, revision = header.revision,
-        "the cluster begins again with a backup; what came after it is lost"
+        "recovering the cluster from a backup; changes made after the backup are lost"
     );
     Ok((state, header.generation))
 }

@@ -67,7 +67,9 @@ impl PeerService {
         if let Some(meant) = request.metadata().get(FOR)
             && meant.as_bytes() != self.consensus.id().to_string().as_bytes()
         {
-            return Err(not_proposed(Status::failed_precondition("this is another controller")));
+            return Err(not_proposed(Status::failed_precondition(
+                "the request is for a different controller",
+            )));
         }
         Ok(request.into_inner())
     }
@@ -95,7 +97,7 @@ impl PeerService {
         if self.consensus.leadership().borrow().is_led_by(self.consensus.id()) {
             Ok(())
         } else {
-            Err(not_proposed(Status::failed_precondition("this controller does not lead")))
+            Err(not_proposed(Status::failed_precondition("this controller is not the leader")))
         }
     }
 }
@@ -141,7 +143,7 @@ impl Peers for PeerService {
         let envelopes: Vec<Bytes> = decode(&envelopes).map_err(|error| not_proposed(malformed(&error)))?;
         let bytes: usize = envelopes.iter().map(Bytes::len).sum();
         if bytes > PROPOSAL_BYTES || envelopes.len() > FORWARD_COMMANDS {
-            return Err(not_proposed(Status::invalid_argument("too much is proposed at once")));
+            return Err(not_proposed(Status::invalid_argument("too many proposals in one request")));
         }
         let terms = terms.into_iter().map(|term| Some(term).filter(|term| *term != 0));
         let submissions = envelopes.into_iter().zip(terms.chain(std::iter::repeat(None)));
@@ -215,7 +217,7 @@ impl Peers for PeerService {
         let message = self.open(request)?;
         if message.controller_id == 0 || !message.address.contains(':') {
             return Err(Status::invalid_argument(
-                "a controller joins with an id and an address as host:port",
+                "a join request requires an id and an address as host:port",
             ));
         }
         if !is_passed_on && self.lead().is_err() {
@@ -261,7 +263,7 @@ impl Peers for PeerService {
         let mut requests = self.open(request)?;
         let first = requests.message().await?.and_then(|first| first.message);
         let Some(Message::Start(start)) = first else {
-            return Err(Status::invalid_argument("the first message says which conduit"));
+            return Err(Status::invalid_argument("the first message must identify the exec stream"));
         };
         let inputs = requests.take_while(|request| ready(request.is_ok())).filter_map(|request| async {
             match request.ok()?.message {
@@ -296,7 +298,8 @@ impl Peers for PeerService {
     ) -> Result<Response<Self::ResumeChannelStream>, Status> {
         let mut frames = self.open(request)?;
         let first = frames.message().await?;
-        let first = first.ok_or_else(|| Status::invalid_argument("the first frame says which session"))?;
+        let first =
+            first.ok_or_else(|| Status::invalid_argument("the first frame must identify the session"))?;
         let frames = frames.take_while(|frame| ready(frame.is_ok()));
         let (line, answers) =
             Line::of_frames(frames.filter_map(async |frame| line::from_message(frame.ok()?)));
@@ -395,7 +398,7 @@ impl Peers for PeerService {
 
 fn payload<T: DeserializeOwned>(message: &RaftMessage) -> Result<T, Status> {
     decode(&message.payload)
-        .map_err(|error| Status::invalid_argument(format!("the message cannot be read: {error}")))
+        .map_err(|error| Status::invalid_argument(format!("cannot decode the message: {error}")))
 }
 
 fn answer(payload: &impl Serialize) -> Response<RaftMessage> {
@@ -403,7 +406,7 @@ fn answer(payload: &impl Serialize) -> Response<RaftMessage> {
 }
 
 fn malformed(error: &Malformed) -> Status {
-    Status::invalid_argument(format!("the message cannot be read: {error}"))
+    Status::invalid_argument(format!("cannot decode the message: {error}"))
 }
 
 /// Tells the proposer that it may propose again.

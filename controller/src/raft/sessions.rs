@@ -35,7 +35,7 @@ pub trait Sessions: Send + Sync + 'static {
         &self,
         _request: berth_proto::peer::v1::CopyMetricsRequest,
     ) -> Result<berth_proto::peer::v1::CopyMetricsResponse, Status> {
-        Err(Status::unavailable("this controller keeps no metrics"))
+        Err(Status::unavailable("this controller does not store metrics"))
     }
 
     /// A controller tells which instances have a live session with it.
@@ -70,7 +70,7 @@ pub trait Sessions: Send + Sync + 'static {
         _start: OpenConduitStart,
         _inputs: BoxStream<'static, ConduitInput>,
     ) -> Result<Outputs, Status> {
-        Err(Status::unavailable("no agents are connected here"))
+        Err(Status::unavailable("no agents are connected to this controller"))
     }
 
     /// Ends a conduit that goes through here; whether there was one.
@@ -85,46 +85,46 @@ pub trait Sessions: Send + Sync + 'static {
 
     /// Gives it a new line of its client.
     async fn resume_channel(&self, _session_id: &str, _line: Line) -> Result<(), Status> {
-        Err(Status::not_found("no session goes on here"))
+        Err(Status::not_found("the session is not on this controller"))
     }
 
     /// What a task uses whose agent has its session here.
     async fn read_usage(&self, _question: ReadUsage) -> Result<Usage, Status> {
-        Err(Status::unavailable("no agent has its session here"))
+        Err(Status::unavailable("no agent is connected to this controller"))
     }
 
     /// What all tasks use; refused when this controller does not lead.
     fn list_task_samples(&self) -> Result<TaskSamples, Status> {
-        Err(Status::unavailable("nobody tells this controller what tasks use"))
+        Err(Status::unavailable("this controller receives no task usage"))
     }
 
     /// What the reconcilers here last did; refused when this controller does not lead.
     async fn list_reconcilers(&self) -> Result<Vec<Reconciler>, Status> {
-        Err(Status::unavailable("no reconcilers run here"))
+        Err(Status::unavailable("no reconcilers run on this controller"))
     }
 
     /// Keeps log events on the disk here.
     async fn store_logs(&self, _: StoreLogsRequest) -> Result<(), Status> {
-        Err(Status::unavailable("no logs are kept here"))
+        Err(Status::unavailable("this controller does not store logs"))
     }
 
     /// Log events that are on the disk here.
     async fn read_log_events(&self, _: ReadLogEventsRequest) -> Result<ReadLogEventsResponse, Status> {
-        Err(Status::unavailable("no logs are kept here"))
+        Err(Status::unavailable("this controller does not store logs"))
     }
 
     /// Log streams that are known here.
     async fn list_log_streams(&self, _: ListLogStreamsRequest) -> Result<ListLogStreamsResponse, Status> {
-        Err(Status::unavailable("no logs are kept here"))
+        Err(Status::unavailable("this controller does not store logs"))
     }
 
     /// How much of log groups is on the disk here.
     fn measure_log_groups(&self, _: &MeasureLogGroupsRequest) -> Result<MeasureLogGroupsResponse, Status> {
-        Err(Status::unavailable("no logs are kept here"))
+        Err(Status::unavailable("this controller does not store logs"))
     }
 
     /// A part of all logs that are on the disk here.
     async fn copy_logs(&self, _: CopyLogsRequest) -> Result<CopyLogsResponse, Status> {
-        Err(Status::unavailable("no logs are kept here"))
+        Err(Status::unavailable("this controller does not store logs"))
     }
 }

@@ -53,7 +53,7 @@ pub enum SnapshotError {
     #[error("the state in the snapshot cannot be read")]
     State(#[from] berth_model::state::snapshot::DecodeError),
     /// What came is not what was announced.
-    #[error("the snapshot is {found}, announced was {expected}")]
+    #[error("the snapshot is {found}, expected {expected}")]
     Other {
         /// What came.
         found: String,
@@ -172,7 +172,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T, SnapshotError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|panicked| SnapshotError::io("work on")(std::io::Error::other(panicked)))?
+    done.map_err(|panicked| SnapshotError::io("process")(std::io::Error::other(panicked)))?
 }
 
 #[cfg(test)]

@@ -47,7 +47,11 @@ impl Standing {
         let read = fs::read(&path).and_then(|text| serde_json::from_slice(&text).map_err(io::Error::other));
         read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
-                warn!(path = %path.display(), %error, "cannot read what this controller was; going by its log alone");
+                warn!(
+                    path = %path.display(),
+                    %error,
+                    "cannot read this controller's membership file; using only its log"
+                );
             }
             Self::default()
         })
@@ -92,7 +96,7 @@ pub(super) async fn follow(
             let (written, dir) = (standing.clone(), data_dir.clone());
             let written = tokio::task::spawn_blocking(move || written.write(&dir)).await;
             if let Err(error) = written.unwrap_or_else(|ended| Err(io::Error::other(ended))) {
-                warn!(%error, "cannot note who takes part");
+                warn!(%error, "cannot save the membership file");
             }
         }
         // Cancel-safe; an error means that openraft is gone.

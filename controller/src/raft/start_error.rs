@@ -10,7 +10,7 @@ use super::snapshot_store::SnapshotError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself.
-    #[error("the configuration of consensus is wrong: {}", .0.join("; "))]
+    #[error("invalid Raft configuration: {}", .0.join("; "))]
     Config(Vec<String>),
     /// The log cannot be used.
     #[error("cannot use the log")]
@@ -28,7 +28,8 @@ pub enum StartError {
     },
     /// Bytes are not what they were, and there is nobody who has them.
     #[error(
-        "the data in {} is damaged; --recover begins the cluster again with what can be read of it, and --restore FILE with a backup",
+        "the data in {} is damaged; use --recover to recover the cluster from the readable data, or \
+         --restore FILE to restore a backup",
         path.display()
     )]
     Damaged {
@@ -40,7 +41,8 @@ pub enum StartError {
     },
     /// It is the data of another cluster.
     #[error(
-        "the data in {} is of cluster {found}, and the identity file of cluster {expected}: give --identity the file that belongs to it, or another --data-dir",
+        "the data in {} belongs to cluster {found}, but the identity file belongs to cluster {expected}: \
+         use the matching --identity file or another --data-dir",
         path.display()
     )]
     Foreign {
@@ -52,7 +54,7 @@ pub enum StartError {
         expected: String,
     },
     /// Data that is not used any more cannot be moved.
-    #[error("cannot set aside the data in {}", path.display())]
+    #[error("cannot quarantine the data in {}", path.display())]
     SetAside {
         /// The data directory.
         path: PathBuf,

@@ -41,7 +41,7 @@ pub(super) struct SnapshotBuilder {
 /// A command in a committed entry that this build cannot read. Going on without it would make a state that differs
 /// from the other controllers', so it stops this one.
 #[derive(Debug, thiserror::Error)]
-#[error("entry {index} holds a command that this build cannot read: it was made by a newer one")]
+#[error("entry {index} holds a command that this build cannot read: it was written by a newer version")]
 struct Unreadable {
     index: u64,
     #[source]

@@ -166,7 +166,7 @@ async fn write(raft: Raft<TypeConfig>, mut batch: Vec<Submission>) {
         }
         Err(error) => {
             let refusal = if accepted.get() { Refusal::Unknown } else { Refusal::NotProposed };
-            debug!(%error, ?refusal, "a log entry was not written");
+            debug!(%error, ?refusal, "cannot write a log entry");
             refuse_all(batch, refusal);
         }
     }

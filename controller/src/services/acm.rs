@@ -47,7 +47,8 @@ impl Certificates for Handlers {
     ) -> Answer<pb::RequestCertificateResponse> {
         let shared = self.shared();
         if !shared.parts.issues_certificates {
-            let text = "There is nobody to issue certificates: tell controllers of an ACME server with --acme-directory, or import one.";
+            let text = "No ACME server is configured: start the controllers with --acme-directory, or import a \
+                 certificate.";
             return Err(ApiError::new(Exception::Validation, text).into_status());
         }
         let id = uuid(shared.parts.entropy.u128());

@@ -51,7 +51,9 @@ impl Admin for Handlers {
     ) -> Answer<pb::RemoveControllerResponse> {
         let digits = request.into_inner().controller_id;
         let id = u64::from_str_radix(&digits, 16)
-            .map_err(|_| ApiError::invalid(format!("{digits:?} is not a controller id: hexadecimal digits.")))
+            .map_err(|_| {
+                ApiError::invalid(format!("{digits:?} is not a controller id: expected hexadecimal digits."))
+            })
             .map_err(IntoStatus::into_status)?;
         self.shared().parts.membership.remove(id).await.map_err(|error| match error {
             RemoveError::Unknown(_) => ApiError::invalid(error.to_string()).into_status(),

@@ -208,7 +208,7 @@ fn as_json(text: &mut String) -> Result<(), ApiError> {
         }
     }
     if text.len() > APP_SPEC_BYTES {
-        return Err(invalid(format!("it has more than {APP_SPEC_BYTES} bytes")));
+        return Err(invalid(format!("it exceeds {APP_SPEC_BYTES} bytes")));
     }
     Ok(())
 }

@@ -30,7 +30,8 @@ impl Registries for Handlers {
         let shared = self.shared();
         let answer = self.read(request, |request, view| {
             let Some(registry) = &shared.parts.registry else {
-                let text = "No registry is named: start controllers with --registry and --registry-secret.";
+                let text =
+                    "No registry is configured: start the controllers with --registry and --registry-secret.";
                 return Err(ApiError::new(Exception::UnsupportedFeature, text));
             };
             if let Some(other) = request.registry_ids.iter().find(|id| **id != view.scope().account) {

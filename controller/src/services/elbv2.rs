@@ -17,7 +17,7 @@ mod rule;
 mod tag;
 mod target_group;
 
-const GONE: Error = Error::Vanished("what was made");
+const GONE: Error = Error::Vanished("the resource");
 
 /// The zone in which clients make alias records for load balancers. There is one, which nobody serves.
 const HOSTED_ZONE: &str = "ZBERTH00000000";

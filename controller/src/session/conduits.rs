@@ -23,13 +23,13 @@ use crate::limits::{CONDUIT_CALL_BACK, CONDUIT_CHUNKS_IN_FLIGHT, CONDUITS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The agent's session is not here.
-    #[error("the agent of the instance has no session with this controller")]
+    #[error("the instance's agent is not connected to this controller")]
     NotHere,
     /// As many as there may be are open.
-    #[error("{CONDUITS} conduits are open already, which is the most")]
+    #[error("the limit of {CONDUITS} open exec streams is reached")]
     TooMany,
     /// Its id is that of another.
-    #[error("a conduit of this id is open")]
+    #[error("an exec stream with this id is already open")]
     Taken,
 }
 
@@ -132,10 +132,11 @@ impl Conduits {
         mut outputs: Streaming<pb::ConduitOutput>,
     ) -> Result<(mpsc::Receiver<pb::ConduitInput>, impl Future<Output = ()> + use<>), Status> {
         let first = outputs.message().await?;
-        let first = first.ok_or_else(|| Status::invalid_argument("the first message names the conduit"))?;
+        let first = first
+            .ok_or_else(|| Status::invalid_argument("the first message must identify the exec stream"))?;
         let waiting = self.open.lock().get_mut(&first.request_id).and_then(|open| open.waiting.take());
         let Some(Waiting { input, output }) = waiting else {
-            return Err(Status::not_found("nobody waits for this conduit any more"));
+            return Err(Status::not_found("the client of this exec stream has disconnected"));
         };
         let pass_on = async move {
             let mut next = Some(first);
@@ -170,12 +171,12 @@ impl Held {
                 // Cancel-safe: the token stays cancelled.
                 () = self.session_end.cancelled() => Err("lost its session with this controller"),
                 // Not cancel-safe, and need not be: it ends here.
-                () = tokio::time::sleep(CONDUIT_CALL_BACK) => Err("does not call back"),
+                () = tokio::time::sleep(CONDUIT_CALL_BACK) => Err("did not open the stream in time"),
             };
             self.has_called = true;
             if let Err(reason) = called {
                 self.is_over = true;
-                return Some(Err(Status::unavailable(format!("The agent of the task {reason}."))));
+                return Some(Err(Status::unavailable(format!("The task's agent {reason}."))));
             }
         }
         let next = tokio::select! {
@@ -185,7 +186,7 @@ impl Held {
             // Cancel-safe: an output that was not taken stays in the channel.
             next = self.output.recv() => next,
         };
-        let next = next.ok_or_else(|| Status::unavailable("The connection to the agent of the task broke."));
+        let next = next.ok_or_else(|| Status::unavailable("The connection to the task's agent was lost."));
         self.is_over = is_last(&next);
         Some(next)
     }

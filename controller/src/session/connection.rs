@@ -105,7 +105,7 @@ impl Connection {
             let step = tokio::select! {
                 biased;
                 // Cancel-safe: a token stays cancelled.
-                () = self.end.cancelled() => Err("a newer session took its place, or this controller let it go"),
+                () = self.end.cancelled() => Err("it was replaced by a newer session, or closed by this controller"),
                 // Cancel-safe: the future stays in `in_flight` and goes on where it was.
                 (sequence, result) = pending_or(&mut self.in_flight) => self.proposed(sequence, result).await,
                 // Cancel-safe: `notified` keeps a permit that was not consumed.
@@ -122,10 +122,10 @@ impl Connection {
                     match message {
                         Ok(Some(message)) => self.receive(message).await,
                         Ok(None) => Err("the agent closed it"),
-                        Err(_) => Err("the connection broke"),
+                        Err(_) => Err("the connection was lost"),
                     }
                 }
-                () = tokio::time::sleep_until(silence) => Err("the agent was silent for too long"),
+                () = tokio::time::sleep_until(silence) => Err("the agent's heartbeat timed out"),
             };
             if let Err(end) = step {
                 return end;
@@ -138,11 +138,15 @@ impl Connection {
         self.told_names = names::Told::greeted(hello);
         let caught_up =
             self.sessions.caught_up(self.region.as_ref(), self.instance, hello.manifest_generation);
-        let view =
-            caught_up.await.map_err(|_| "this controller is behind what the agent was told elsewhere")?;
+        let view = caught_up.await.map_err(|_| "this controller is behind the agent's manifest")?;
         let cluster = view.instance(self.instance).map(|instance| instance.cluster.clone());
-        let cluster = cluster.ok_or("the instance was forgotten meanwhile")?;
-        tracing::info!(container_instance = %self.instance, %cluster, host = hello.host_name, "an agent's session began");
+        let cluster = cluster.ok_or("the instance no longer exists")?;
+        tracing::info!(
+            container_instance = %self.instance,
+            %cluster,
+            host = hello.host_name,
+            "an agent's session started"
+        );
         let welcome = pb::Welcome {
             controller_id: self.sessions.consensus.id().to_string(),
             container_instance_arn: view.scope().container_instance(&cluster, self.instance),
@@ -190,9 +194,9 @@ impl Connection {
             }
             Some(Message::Goodbye(_)) => {
                 self.note_end().await;
-                Err("the agent ended")
+                Err("the agent shut down")
             }
-            Some(Message::Hello(_)) => Err("the agent said hello twice"),
+            Some(Message::Hello(_)) => Err("the agent sent a second hello"),
             // A newer agent may say what this controller does not know.
             None => Ok(()),
         }
@@ -203,7 +207,7 @@ impl Connection {
         let command = self.view().addressed(Command::EndAgent(self.instance));
         if let Err(error) = self.sessions.proposer.propose(command).await {
             // It is noticed a few seconds later, by its silence.
-            tracing::debug!(container_instance = %self.instance, %error, "the end of an agent was not recorded");
+            tracing::debug!(container_instance = %self.instance, %error, "cannot record an agent's shutdown");
         }
     }
 
@@ -212,7 +216,12 @@ impl Connection {
             pb::manifest_reply::Verdict::Gap => self.send_whole().await,
             pb::manifest_reply::Verdict::Refused => {
                 // The next change brings another one.
-                tracing::info!(container_instance = %self.instance, generation = reply.generation, reason = reply.reason, "an agent refused a manifest");
+                tracing::info!(
+                    container_instance = %self.instance,
+                    generation = reply.generation,
+                    reason = reply.reason,
+                    "an agent rejected a manifest"
+                );
                 Ok(())
             }
             pb::manifest_reply::Verdict::Accepted | pb::manifest_reply::Verdict::Unspecified => Ok(()),
@@ -325,7 +334,11 @@ impl Connection {
             Ok(()) => Ok(()),
             // Not acknowledged, so the agent sends it again, here or to another controller.
             Err(error) => {
-                tracing::info!(container_instance = %self.instance, %error, "reports did not reach the log");
+                tracing::info!(
+                    container_instance = %self.instance,
+                    %error,
+                    "cannot commit an agent's reports"
+                );
                 Err("its reports could not be recorded")
             }
         }
@@ -333,7 +346,10 @@ impl Connection {
 
     async fn send(&mut self, message: controller_message::Message) -> Result<(), End> {
         let message = pb::ControllerMessage { message: Some(message) };
-        self.outbound.send_timeout(message, SEND_TIMEOUT).await.map_err(|_| "the agent does not read")
+        self.outbound
+            .send_timeout(message, SEND_TIMEOUT)
+            .await
+            .map_err(|_| "the agent is not reading messages")
     }
 }
 

@@ -33,7 +33,7 @@ pub async fn report(sessions: Sessions, leases: Leases, proxies: Proxies, heard:
         if failures >= FAILURES && !sessions.registry().is_empty() {
             tracing::warn!(
                 sessions = sessions.registry().len(),
-                "no leader hears this controller: letting its agents go"
+                "cannot reach the leader; disconnecting agents"
             );
             sessions.registry().end_all();
         }

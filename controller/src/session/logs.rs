@@ -22,10 +22,10 @@ use crate::limits::{LOG_CHUNKS_IN_FLIGHT, LOG_STREAMS};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The agent's session is not here.
-    #[error("the agent of the instance has no session with this controller")]
+    #[error("the instance's agent is not connected to this controller")]
     NotHere,
     /// As many as there may be are open.
-    #[error("{LOG_STREAMS} log streams are open already, which is the most")]
+    #[error("the limit of {LOG_STREAMS} open log streams is reached")]
     TooMany,
 }
 
@@ -39,7 +39,7 @@ pub struct Logs {
 
 /// The agent's session ended before the log did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the agent of the instance lost its session with this controller")]
+#[error("the instance's agent disconnected from this controller")]
 pub struct SessionEnded;
 
 /// The receiving end of a log stream.

@@ -41,7 +41,7 @@ impl Gathering {
             match observed(report) {
                 Ok(report) => self.add_one(report),
                 Err(error) => {
-                    tracing::warn!(task = report.task_id, %error, "an agent sent a report that makes no sense")
+                    tracing::warn!(task = report.task_id, %error, "an agent sent an invalid report")
                 }
             }
         }

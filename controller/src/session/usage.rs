@@ -22,13 +22,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     /// The agent's session is not here.
-    #[error("the agent of the instance has no session with this controller")]
+    #[error("the instance's agent is not connected to this controller")]
     NotHere,
     /// As many as there may be are open.
-    #[error("{USAGE_QUESTIONS} questions about usage are open already, which is the most")]
+    #[error("the limit of {USAGE_QUESTIONS} concurrent usage requests is reached")]
     TooMany,
     /// It did not answer.
-    #[error("the agent of the instance did not answer within {} s", ANSWER_TIMEOUT.as_secs())]
+    #[error("the instance's agent did not respond within {} s", ANSWER_TIMEOUT.as_secs())]
     Silent,
 }
 

@@ -35,10 +35,7 @@ pub(super) async fn enter(
 ) -> Result<(), Error> {
     if let Some(others) = consensus.joining() {
         let members = consensus.join(others).await;
-        tracing::info!(
-            controllers = members.len(),
-            "this controller takes part in the cluster that is there"
-        );
+        tracing::info!(controllers = members.len(), "this controller joined the existing cluster");
         return Ok(());
     }
     if config.bootstrap {
@@ -47,7 +44,7 @@ pub(super) async fn enter(
     }
     if !config.join.is_empty() && !consensus.is_voter(consensus.id()) {
         let members = consensus.join(&config.join).await;
-        tracing::info!(controllers = members.len(), "this controller takes part");
+        tracing::info!(controllers = members.len(), "this controller joined the cluster");
     }
     Ok(())
 }
@@ -75,7 +72,7 @@ async fn give_birth(
             Err(ReadError::Stopping) => return Ok(()),
             Err(failure) => failure.to_string(),
         };
-        tracing::info!(reason = failure, "waiting for a majority of the controllers");
+        tracing::info!(reason = failure, "waiting for a quorum of controllers");
         tokio::time::sleep(BIRTH_PAUSE).await;
     }
 }

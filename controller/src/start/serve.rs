@@ -20,7 +20,7 @@ pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shut
         let consensus = asked.clone();
         Box::pin(async move {
             let view = consensus.linearize().await.map_err(|error| error.to_string())?;
-            if view.cluster_id().is_empty() { Err("the cluster is being made".to_owned()) } else { Ok(()) }
+            if view.cluster_id().is_empty() { Err("the cluster is bootstrapping".to_owned()) } else { Ok(()) }
         })
     });
     let (mut leadership, token) = (consensus.leadership(), shutdown.token().clone());
@@ -29,8 +29,8 @@ pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shut
             loop {
                 let leader = leadership.borrow_and_update().leader.as_ref().map(|leader| leader.id);
                 match leader {
-                    Some(leader) => readiness.set_ready(true, format!("controller {leader} leads")),
-                    None => readiness.set_ready(false, "no controller leads"),
+                    Some(leader) => readiness.set_ready(true, format!("controller {leader} is the leader")),
+                    None => readiness.set_ready(false, "there is no leader"),
                 }
                 if leadership.changed().await.is_err() {
                     break;

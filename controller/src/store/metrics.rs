@@ -100,7 +100,7 @@ impl MetricStore {
         let journal = folder.as_ref().and_then(|folder| match maintenance::load(folder, &mut head) {
             Ok(journal) => Some(journal),
             Err(error) => {
-                tracing::warn!(%error, folder = %folder.display(), "metrics that were kept cannot be read");
+                tracing::warn!(%error, folder = %folder.display(), "cannot read stored metrics");
                 None
             }
         });

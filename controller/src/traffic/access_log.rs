@@ -30,7 +30,7 @@ impl Proxies {
     ) -> Result<(), Status> {
         let bytes: usize = request.lines.iter().map(|line| line.text.len() + LOG_EVENT_OVERHEAD).sum();
         if bytes > LOG_BYTES_PER_PUT || request.lines.len() > LOG_EVENTS_PER_PUT {
-            let text = format!("{bytes} bytes in {} lines are too much", request.lines.len());
+            let text = format!("the batch is too large: {bytes} bytes in {} lines", request.lines.len());
             return Err(Status::invalid_argument(text));
         }
         // Most often this controller has heard of it already.
@@ -69,7 +69,9 @@ impl Place {
         let balancer = balancer.ok_or_else(|| Status::not_found(format!("{arn} has no access log")))?;
         let group = balancer.attributes().text(ACCESS_LOG_GROUP);
         let known = view.log_group(group).ok_or_else(|| {
-            Status::not_found(format!("log group {group}, which has the access log of {arn}, is gone"))
+            Status::not_found(format!(
+                "log group {group}, the access log destination of {arn}, no longer exists"
+            ))
         })?;
         Ok(Self { group_id: known.id, stream: stream(balancer, view.scope(), &request.host_name) })
     }

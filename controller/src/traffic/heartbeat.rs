@@ -32,7 +32,7 @@ pub async fn report(proxies: Proxies, heard: Heard) {
         let request = ReportBeatsRequest { controller_id: controller_id.get(), beats };
         let mut client = proxies.consensus.peer_at(&leader.address);
         if let Ok(Err(error)) = timeout(INTERVAL, client.report_beats(request)).await {
-            tracing::debug!(%error, "the leader does not hear which proxies are there");
+            tracing::debug!(%error, "cannot report proxy heartbeats to the leader");
         }
     }
 }

@@ -94,7 +94,7 @@ impl api::ConduitSource for Ways {
         if self.sessions.conduits().reaches(instance) {
             return self.sessions.conduits().open(instance, request, input).map_err(unavailable);
         }
-        let nobody = || Unavailable("the agent of the task is connected to no controller".into());
+        let nobody = || Unavailable("the task's agent is not connected to any controller".into());
         let address = self.elsewhere(instance).await.ok_or_else(nobody)?;
         let start =
             peer::OpenConduitStart { container_instance_id: instance.to_string(), open: Some(request) };

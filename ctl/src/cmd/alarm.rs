@@ -82,11 +82,11 @@ pub(crate) struct Create {
     #[command(flatten)]
     of: Of,
     /// Fire above this threshold
-    #[arg(long, value_name = "FIGURE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     #[arg(required_unless_present = "below", conflicts_with = "below")]
     above: Option<f64>,
     /// Fire below this threshold
-    #[arg(long, value_name = "FIGURE", allow_negative_numbers = true)]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     below: Option<f64>,
     /// Statistic: Average, Sum, Minimum, Maximum, SampleCount or p99
     #[arg(long, default_value = "Average")]
@@ -120,7 +120,7 @@ impl Alarm {
             Self::List { state } => {
                 let found = all(&session, Vec::new(), state).await?;
                 let table = view::alarm::table(&found, context.now_unix_ms());
-                let empty = "There is no such alarm.";
+                let empty = "No alarms found.";
                 context.output.result(&found, || names(&found), || context.output.table(&table, empty))?;
             }
             Self::Describe { names } => describe(context, &session, names).await?,
@@ -129,7 +129,7 @@ impl Alarm {
             Self::Unmute { name } => {
                 let request = DeleteAlarmMuteRuleRequest { alarm_mute_rule_name: Some(rule_of(&name)) };
                 session.client.call(request).await?;
-                context.output.note(&format!("Alarm {name} is heard again."));
+                context.output.note(&format!("Unmuted alarm {name}."));
             }
             Self::Delete { names } => {
                 let request = DeleteAlarmsRequest { alarm_names: names.clone() };
@@ -168,7 +168,7 @@ impl Create {
             ..PutMetricAlarmRequest::default()
         };
         session.client.call(request).await?;
-        context.output.note(&format!("Alarm {} watches.", self.name));
+        context.output.note(&format!("Saved alarm {}.", self.name));
         Ok(())
     }
 }
@@ -205,7 +205,7 @@ async fn describe(context: &Context, session: &Session, names: Vec<String>) -> R
     let known = self::names(&found);
     if let Some(missing) = names.iter().find(|name| !known.contains(name)) {
         return Err(Failure::refused(format!("there is no alarm {missing}"))
-            .hint("`berth alarm list` shows those that there are"));
+            .hint("`berth alarm list` shows all alarms"));
     }
     let mut all = Vec::new();
     if context.output.is_for_people() {

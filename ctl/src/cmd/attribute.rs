@@ -102,7 +102,7 @@ fn show(context: &Context, response: &impl Described, attributes: &[Message]) ->
         || {
             context.output.table(
                 &view::instance::attributes(attributes, context.output.surface().wide),
-                "No instance has such an attribute.",
+                "No attributes found.",
             )
         },
     )

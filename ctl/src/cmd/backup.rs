@@ -76,7 +76,7 @@ async fn save(context: &Context, file: &Path) -> Result<Vec<u8>, Failure> {
     while let Some(part) = parts.message().await.map_err(|status| from_status(&status))? {
         bytes.extend_from_slice(&part.data);
     }
-    backup::read(&bytes).or_usage(|| "checking what the controller sent".to_owned())?;
+    backup::read(&bytes).or_usage(|| "verifying the downloaded backup".to_owned())?;
     let draft = file.with_added_extension("tmp");
     // It has sealed secrets and the names of everything.
     let opened = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft);
@@ -95,9 +95,9 @@ impl Report<'_> {
         let Header { clusters, services, running_tasks, instances, .. } = &self.header;
         format!(
             "\
-{file} is a whole backup of {taken_at}.
+{file} is a valid backup from {taken_at}.
   cluster    {cluster_id}, {region}, account {account}
-  has        {clusters} clusters, {services} services, {running_tasks} running tasks, {instances} instances
+  contains   {clusters} clusters, {services} services, {running_tasks} running tasks, {instances} instances
   revision   {revision}, by Berth {version}
 ",
             file = self.file.display(),

@@ -135,7 +135,7 @@ async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
         || names(&response.clusters),
         || {
             let table = view::cluster::table(&response.clusters);
-            context.output.table(&table, "There is no cluster: `berth cluster create NAME` makes one.")
+            context.output.table(&table, "No clusters found. Create one with `berth cluster create NAME`.")
         },
     )
 }
@@ -153,5 +153,5 @@ async fn describe(context: &Context, session: &Session, mut wanted: Vec<String>)
             render_all(&all, context.output.surface())
         },
     )?;
-    api::all_found(&response.failures, "cluster", "`berth cluster list` shows all")
+    api::all_found(&response.failures, "cluster", "`berth cluster list` shows all clusters")
 }

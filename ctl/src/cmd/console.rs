@@ -70,16 +70,16 @@ fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<Strin
     if told.aws_address.is_empty() {
         let above = |(host, port): (&str, &str)| Some((host.to_owned(), port.parse::<u16>().ok()?));
         let (host, port) = endpoint.rsplit_once(':').and_then(above).ok_or_else(|| {
-            Failure::usage(format!("`{endpoint}` has no port")).hint("say with --url where the console is")
+            Failure::usage(format!("`{endpoint}` has no port")).hint("set the console's address with --url")
         })?;
         return Ok(format!("http://{host}:{}", port.saturating_add(PORTS_ABOVE)));
     }
     if is_loopback(&told.aws_address) && !endpoints.iter().any(|endpoint| is_loopback(endpoint)) {
         return Err(Failure::refused(format!(
-            "the controller serves its console at {} alone, which only its own host reaches",
+            "the console listens only on {}, which is not reachable from other hosts",
             told.aws_address
         ))
-        .hint("start it with --aws-listen 0.0.0.0:7402, or lead there and say so with --url"));
+        .hint("start the controller with --aws-listen 0.0.0.0:7402, or forward the port and pass --url"));
     }
     let scheme = if told.aws_tls { "https" } else { "http" };
     Ok(format!("{scheme}://{}", told.aws_address))
@@ -114,7 +114,8 @@ mod tests {
         assert_eq!(found("10.0.0.1:443", true, "10.0.0.1:7400"), Ok("https://10.0.0.1:443".to_owned()));
         assert_eq!(found("127.0.0.1:9", false, "[::1]:7400"), Ok("http://127.0.0.1:9".to_owned()));
         assert!(
-            found("127.0.0.1:7402", false, "10.0.0.1:7400").is_err_and(|said| said.contains("its own host"))
+            found("127.0.0.1:7402", false, "10.0.0.1:7400")
+                .is_err_and(|said| said.contains("not reachable from other hosts"))
         );
         assert_eq!(
             found("", false, "10.0.0.1:7400"),

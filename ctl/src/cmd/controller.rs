@@ -34,16 +34,14 @@ impl Controller {
                 || {
                     context
                         .output
-                        .table(&view::admin::controllers(&response.controllers), "There is no controller.")
+                        .table(&view::admin::controllers(&response.controllers), "No controllers found.")
                 },
             )?,
             Self::Remove { id } => {
                 let mut fits = response.controllers.iter().filter(|one| one.controller_id.starts_with(&id));
                 let (Some(one), None) = (fits.next(), fits.next()) else {
-                    return Err(Failure::refused(format!(
-                        "`{id}` is the beginning of no controller's id, or of several"
-                    ))
-                    .hint("`berth controller list` shows all"));
+                    return Err(Failure::refused(format!("`{id}` does not match exactly one controller id"))
+                        .hint("`berth controller list` shows all controllers"));
                 };
                 client.call(RemoveControllerRequest { controller_id: one.controller_id.clone() }).await?;
                 context.output.note(&format!(

@@ -87,7 +87,7 @@ impl Cp {
                 let task = Of::task(&session, &task).await?;
                 self.bring(&session, from, task, &rooted(&path)).await
             }
-            _ => Err(Failure::usage("one of the two is a path here, and the other TASK:PATH")),
+            _ => Err(Failure::usage("one path must be local and the other TASK:PATH")),
         }
     }
 
@@ -213,7 +213,10 @@ async fn fetch(context: &Context, (_inlet, mut outlet): (Inlet, Outlet), to: Pla
     let unpacked = unpacking.await.or_usage(|| "unpacking".to_owned())?;
     received?;
     for path in unpacked? {
-        context.output.note(&format!("left out {}: it is no file, or leads elsewhere", path.display()));
+        context.output.note(&format!(
+            "skipped {}: it is not a regular file, or points outside the destination",
+            path.display()
+        ));
     }
     Ok(Exit::Success)
 }
@@ -240,7 +243,7 @@ fn own_name(local: &Path) -> Result<PathBuf, Failure> {
         None => local.canonicalize().or_usage(|| format!("reading {}", local.display()))?,
     };
     let name = named.file_name().map(PathBuf::from);
-    name.ok_or_else(|| Failure::usage("the root directory cannot be copied: name what is in it"))
+    name.ok_or_else(|| Failure::usage("cannot copy the root directory: name a path inside it"))
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ struct Up {
 fn odd(text: &str) -> Result<usize, String> {
     match text.parse::<usize>() {
         Ok(count @ (1 | 3 | 5)) => Ok(count),
-        _ => Err("an odd number up to 5: a majority has to survive".to_owned()),
+        _ => Err("must be an odd number up to 5, so that a quorum survives a failure".to_owned()),
     }
 }
 
@@ -146,18 +146,21 @@ impl Up {
             }
         };
         if begun.is_empty() {
-            context.output.note("It ran already; `berth dev down` removes it.");
+            context.output.note("It was already running; `berth dev down` removes it.");
             return Ok(Exit::Success);
         }
         context.output.note(NEXT_STEPS);
         if self.detach {
-            context.output.note("It goes on running; `berth dev down` removes it.");
+            context.output.note("It runs in the background; `berth dev down` removes it.");
             return Ok(Exit::Success);
         }
         context.output.note("Ctrl-C stops it.");
         let ended = watch(&state, &dir).await;
         dev::stop_processes(&mut state, &dir, |_| true).await?;
-        context.output.note("Stopped. Containers go on running: `berth dev` takes them up again, `berth dev down` removes all.");
+        context.output.note(
+            "Stopped. Containers keep running: `berth dev` adopts them again, `berth dev down` removes \
+             everything.",
+        );
         match ended {
             Some(failure) => Err(failure),
             None => Ok(Exit::Success),

@@ -66,7 +66,7 @@ impl Drop for Raw {
 impl Exec {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         if self.tty && !std::io::stdin().is_terminal() {
-            return Err(Failure::usage("-t needs a terminal, and standard input is none"));
+            return Err(Failure::usage("-t needs a terminal, but standard input is not one"));
         }
         let session = context.connect()?;
         let task = Of::task(&session, &self.task).await?;
@@ -130,7 +130,7 @@ fn ended() -> Result<impl Future<Output = Exit>, Failure> {
 }
 
 fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).or_usage(|| "listening to signals".to_owned())
+    signal(kind).or_usage(|| "installing signal handlers".to_owned())
 }
 
 fn ended_by(kind: SignalKind) -> Exit {

@@ -68,7 +68,7 @@ impl Init {
         let made = !directory.join(CONTROLLER_FILE).exists();
         let mut fresh =
             ClusterIdentity::generate(&Entropy::system(), &self.region, &self.account, &self.partition)
-                .or_usage(|| "making the keys".to_owned())?;
+                .or_usage(|| "generating the keys".to_owned())?;
         fresh.endpoints = self.endpoint.iter().map(|one| normalise(one)).collect::<Result<_, _>>()?;
         let identity = fresh
             .write_all(&directory)
@@ -76,7 +76,7 @@ impl Init {
         if !made && identity.region != self.region {
             context
                 .output
-                .note(&format!("The keys that exist are of region {}; that is kept.", identity.region));
+                .note(&format!("The existing keys are for region {}, which is unchanged.", identity.region));
         }
         let (profile, endpoints) = self.profile(context, directory.join(ADMIN_FILE))?;
         let report = Report {

@@ -114,7 +114,7 @@ async fn describe(context: &Context, session: &Session, instances: &[String]) ->
             render_all(&all, context.output.surface())
         },
     )?;
-    api::all_found(&response.failures, "container instance", "`berth instance list` shows all")
+    api::all_found(&response.failures, "container instance", "`berth instance list` shows all instances")
 }
 
 /// Sets the status of instances, and shows them.
@@ -134,7 +134,11 @@ async fn set_status(
         let table = view::instance::table(&response.container_instances, context.now_unix_ms());
         let names = || ids(&response.container_instances);
         context.output.result(&response, names, || context.output.table(&table, ""))?;
-        api::all_found(&response.failures, "container instance", "`berth instance list` shows all")?;
+        api::all_found(
+            &response.failures,
+            "container instance",
+            "`berth instance list` shows all instances",
+        )?;
     }
     Ok(())
 }
@@ -147,10 +151,8 @@ impl List {
         let mut response = api::instances(session, &arns).await?;
         response.failures.clear();
         let table = view::instance::table(&response.container_instances, context.now_unix_ms());
-        let when_empty = format!(
-            "Cluster {} has no container instance: start a `berth-agent` on a host.",
-            session.cluster
-        );
+        let when_empty =
+            format!("Cluster {} has no container instances: start `berth-agent` on a host.", session.cluster);
         let names = || ids(&response.container_instances);
         context.output.result(&response, names, || context.output.table(&table, &when_empty))
     }

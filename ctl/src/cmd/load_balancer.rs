@@ -50,7 +50,8 @@ impl LoadBalancer {
             Self::List => {
                 let found = client.call(DescribeLoadBalancersRequest::default()).await?;
                 let all = known(&client, &found).await?;
-                let empty = "There is no load balancer: `berth service create NAME --port 8080 --expose 80` makes one.";
+                let empty = "No load balancers found. Create one with `berth service create NAME --port 8080 \
+                     --expose 80`.";
                 context.output.result(
                     &found,
                     || names(&found),

@@ -104,9 +104,7 @@ impl Feed<'_> {
             self.add(task, self.logs.start());
         }
         if found.is_empty() && !self.logs.follow {
-            self.context
-                .output
-                .note("There is no task whose log could be shown: `berth ps --all` shows all.");
+            self.context.output.note("No tasks found. `berth ps --all` shows all tasks.");
         }
         let containers = match &self.logs.container {
             Some(_) => 1,
@@ -129,7 +127,7 @@ impl Feed<'_> {
         if !stopped.is_empty() {
             self.context
                 .output
-                .note(&format!("No task of service {service} runs; these are the stopped ones."));
+                .note(&format!("Service {service} has no running tasks; showing stopped tasks."));
         }
         Ok(stopped)
     }
@@ -185,7 +183,7 @@ impl Feed<'_> {
         match next {
             Ok(chunk) if !chunk.error.is_empty() => {
                 self.context.output.note(&format!(
-                    "log of {} ends: {}",
+                    "the log stream of {} ended: {}",
                     short_id(&chunk.task_id),
                     chunk.error
                 ));

@@ -115,7 +115,7 @@ async fn list(context: &Context, session: &Session, namespace: Option<String>) -
         table.row([metric.namespace().into(), metric.metric_name().into(), dimensions(metric).into()]);
     }
     let names = || found.metrics.iter().map(|metric| metric.metric_name().to_owned()).collect();
-    let empty = "There is no metric yet: the first come after a minute.";
+    let empty = "No metrics yet. The first appear after a minute.";
     context.output.result(&found, names, || context.output.table(&table, empty))
 }
 
@@ -162,18 +162,20 @@ async fn show(
     let people = || {
         if result.values.is_empty() {
             let name = series.metric_name();
-            context.output.note(&format!("There is nothing of {name} {} in that time.", dimensions(&series)));
-            context.output.note("`berth metrics list` shows which metrics there are.");
+            context
+                .output
+                .note(&format!("No data points for {name} {} in that time range.", dimensions(&series)));
+            context.output.note("`berth metrics list` shows the available metrics.");
             return String::new();
         }
         let ends = [date_time(time(start).as_ref()), date_time(time(end - period).as_ref())];
         let title =
-            format!("{} {}: {stat} of {} min", series.metric_name(), dimensions(&series), period / 60);
+            format!("{} {}: {stat} per {} min", series.metric_name(), dimensions(&series), period / 60);
         let figures = figures(&result, start, end, period);
         let room = usize::try_from(columns).unwrap_or_default();
         let lines = chart::columns(&figures, [&ends[0], &ends[1]], room);
         let last = result.values.last().copied().map(chart::number).unwrap_or_default();
-        format!("{title}, at last {last}\n{}\n", lines.join("\n"))
+        format!("{title}, latest {last}\n{}\n", lines.join("\n"))
     };
     context.output.result(&found, || result.values.iter().map(f64::to_string).collect(), people)
 }

@@ -38,7 +38,7 @@ impl Name {
             Self::List => {
                 let found = client.call(DescribeNamesRequest::default()).await?;
                 let table = view::name::table(&found.names);
-                let empty = "There is no name.";
+                let empty = "No service discovery names found.";
                 context.output.result(&found, || names(&found), || context.output.table(&table, empty))?;
             }
             Self::Resolve { names: wanted } => {

@@ -90,7 +90,7 @@ impl Parameter {
                 let request = put.request()?;
                 let name = request.name().to_owned();
                 let made = client.call(request).await?;
-                let said = format!("{name} has version {}.", made.version());
+                let said = format!("{name} is now at version {}.", made.version());
                 context.output.result(&made, || vec![name.clone()], || said.clone())?;
             }
             Self::Get { name } => {
@@ -108,7 +108,7 @@ impl Parameter {
                     || response.parameters.iter().map(|found| found.name().to_owned()).collect(),
                     || {
                         let table = view::secret::parameters(&response.parameters, context.now_unix_ms());
-                        context.output.table(&table, "There is no parameter.")
+                        context.output.table(&table, "No parameters found.")
                     },
                 )?;
             }

@@ -67,7 +67,7 @@ impl FromStr for Ports {
             _ => None,
         };
         parsed.ok_or_else(|| {
-            "ports are numbers from 1 to 65535, as in 8080:80 or 5432:db.internal:5432".to_owned()
+            "ports must be between 1 and 65535, as in 8080:80 or 5432:db.internal:5432".to_owned()
         })
     }
 }
@@ -84,7 +84,7 @@ impl PortForward {
             let listener = listener.or_usage(|| format!("listening on {}:{}", self.address, ports.local))?;
             let local = listener.local_addr().or_usage(|| "listening".to_owned())?;
             let to = if ports.host.is_empty() { String::new() } else { format!("{} from ", ports.host) };
-            context.output.line(&format!("{local} leads to port {} of {to}task {task}", ports.remote))?;
+            context.output.line(&format!("{local} forwards to port {} of {to}task {task}", ports.remote))?;
             listeners.push((listener, Dial { port: ports.remote.into(), host: ports.host.clone() }));
         }
         let accepted = stream::select_all(listeners.into_iter().map(|(listener, remote)| {

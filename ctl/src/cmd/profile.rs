@@ -138,7 +138,7 @@ fn list(context: &Context, all: &Profiles) -> Result<(), Failure> {
                     identity.into(),
                 ]);
             }
-            context.output.table(&table, "There is no profile yet: `berth init` or `berth dev` makes one.")
+            context.output.table(&table, "No profiles yet. Create one with `berth init` or `berth dev`.")
         },
     )
 }

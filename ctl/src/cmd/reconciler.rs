@@ -26,8 +26,10 @@ impl Reconciler {
             &response,
             || response.reconcilers.iter().map(|one| one.name.clone()).collect(),
             || {
-                context.output.table(&table, "No reconciler runs: is there a leader? `berth controller list`")
-                    + &view::admin::quarantined(&response.reconcilers)
+                context.output.table(
+                    &table,
+                    "No reconcilers are running. Check for a leader with `berth controller list`.",
+                ) + &view::admin::quarantined(&response.reconcilers)
             },
         )?;
         Ok(Exit::Success)

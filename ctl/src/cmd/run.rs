@@ -96,7 +96,7 @@ impl Run {
         let response = session.client.call(request).await?;
         task::placed(&response.failures)?;
         let Some(task) = response.tasks.first() else {
-            return Err(Failure::refused("the cluster ran no task, and gave no reason"));
+            return Err(Failure::refused("no task was started, and no reason was returned"));
         };
         if detach {
             show(context, &response, task)?;
@@ -115,7 +115,7 @@ impl Run {
                 let wanted = image::definition(image, self.cpu, self.memory, self.publish.clone());
                 image::registered(session, wanted).await
             }
-            (None, None) => Err(Failure::usage("neither a task definition nor an image is named")),
+            (None, None) => Err(Failure::usage("specify a task definition or an image")),
         }
     }
 

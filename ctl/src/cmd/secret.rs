@@ -107,7 +107,7 @@ impl Secret {
                     ..PutSecretValueRequest::default()
                 };
                 let put = client.call(request).await?;
-                let said = format!("{} has version {}.", put.name(), put.version_id());
+                let said = format!("{} is now at version {}.", put.name(), put.version_id());
                 context.output.result(&put, || vec![put.version_id().to_owned()], || said.clone())?;
             }
             Self::Get { name, stage } => {
@@ -126,7 +126,11 @@ impl Secret {
                     force_delete_without_recovery: force.then_some(true),
                 };
                 client.call(request).await?;
-                let end = if force { "." } else { "; `berth secret restore` undoes that for a while." };
+                let end = if force {
+                    "."
+                } else {
+                    "; `berth secret restore` undoes this during the recovery window."
+                };
                 context.output.note(&format!("Deleted secret {name}{end}"));
             }
             Self::Restore { name } => {
@@ -147,7 +151,7 @@ async fn list(context: &Context, all: bool) -> Result<(), Failure> {
         || response.secret_list.iter().map(|found| found.name().to_owned()).collect(),
         || {
             let table = view::secret::secrets(&response.secret_list, context.now_unix_ms());
-            context.output.table(&table, "There is no secret.")
+            context.output.table(&table, "No secrets found.")
         },
     )
 }

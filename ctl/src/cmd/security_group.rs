@@ -107,7 +107,7 @@ impl SecurityGroup {
                     || found.security_groups.iter().map(|group| group.group_id.clone()).collect(),
                     || {
                         let table = view::security_group::groups(&found.security_groups);
-                        context.output.table(&table, "There is no security group.")
+                        context.output.table(&table, "No security groups found.")
                     },
                 )?;
             }
@@ -141,7 +141,7 @@ fn show(context: &Context, changed: &ChangeSecurityGroupResponse) -> Result<(), 
     context.output.result(
         changed,
         || groups.iter().map(|group| group.group_id.clone()).collect(),
-        || context.output.table(&view::security_group::groups(&groups), "There is no security group."),
+        || context.output.table(&view::security_group::groups(&groups), "No security groups found."),
     )
 }
 
@@ -149,5 +149,5 @@ fn show(context: &Context, changed: &ChangeSecurityGroupResponse) -> Result<(), 
 fn ports(text: &str) -> Result<(u32, u32), String> {
     let (from, to) = text.split_once('-').unwrap_or((text, text));
     let port = |text: &str| text.parse().ok().filter(|port| (1..=65_535).contains(port));
-    port(from).zip(port(to)).ok_or_else(|| "expected a port, or two with a hyphen between them".to_owned())
+    port(from).zip(port(to)).ok_or_else(|| "expected a port or a range such as 8000-8080".to_owned())
 }

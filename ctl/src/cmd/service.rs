@@ -177,7 +177,8 @@ async fn list(context: &Context, session: &Session) -> Result<(), Failure> {
     // A service that went away between the two calls is not worth a word.
     response.failures.clear();
     response.services.sort_by(|left, right| left.service_name().cmp(right.service_name()));
-    let when_empty = format!("Cluster {} has no service: `berth service create` makes one.", session.cluster);
+    let when_empty =
+        format!("Cluster {} has no services. Create one with `berth service create`.", session.cluster);
     show(context, &response, &response.services, &when_empty)
 }
 

@@ -168,7 +168,7 @@ impl List {
     pub(crate) async fn show(&self, context: &Context, session: &Session) -> Result<(), Failure> {
         let response = self.fetch(session).await?;
         let table = view::task::table(&response.tasks, context.now_unix_ms());
-        let when_empty = format!("Nothing runs in cluster {}{}.", session.cluster, self.filtered());
+        let when_empty = format!("No tasks in cluster {}{}.", session.cluster, self.filtered());
         context.output.result(
             &response,
             || ids(&response.tasks),
@@ -178,7 +178,7 @@ impl List {
 
     fn filtered(&self) -> &'static str {
         let any = self.service.is_some() || self.family.is_some() || self.instance.is_some();
-        if any || self.started_by.is_some() { " that fits the filters" } else { "" }
+        if any || self.started_by.is_some() { " match the filters" } else { "" }
     }
 }
 

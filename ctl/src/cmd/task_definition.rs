@@ -164,9 +164,10 @@ impl List {
             &response,
             || response.task_definition_arns.iter().map(|arn| short(arn).to_owned()).collect(),
             || {
-                context
-                    .output
-                    .table(&table, "No such task definition: `berth task-definition register -f FILE`.")
+                context.output.table(
+                    &table,
+                    "No task definitions found. Register one with `berth task-definition register -f FILE`.",
+                )
             },
         )
     }
@@ -192,9 +193,10 @@ impl Families {
                 for family in &response.families {
                     table.row([family.as_str().into()]);
                 }
-                context
-                    .output
-                    .table(&table, "No such family: `berth task-definition register -f FILE` makes one.")
+                context.output.table(
+                    &table,
+                    "No families found. Register one with `berth task-definition register -f FILE`.",
+                )
             },
         )
     }

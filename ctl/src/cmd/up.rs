@@ -98,7 +98,7 @@ impl Up {
 
     fn create(&self, session: &Session) -> Result<CreateExpressGatewayServiceRequest, Failure> {
         if self.image.is_none() {
-            let text = format!("there is no service {} yet, and no image to make it of", self.name);
+            let text = format!("service {} does not exist, and creating it requires an image", self.name);
             return Err(Failure::usage(text).hint("add `--image IMAGE`"));
         }
         Ok(CreateExpressGatewayServiceRequest {
@@ -156,9 +156,9 @@ async fn find(session: &Session, name: &str) -> Result<Option<EcsExpressGatewayS
     let found = api::services(session, &[name.to_owned()]).await?.services;
     let Some(service) = found.into_iter().find(|service| service.status() == ACTIVE) else { return Ok(None) };
     let described = describe(session, service.service_arn()).await;
-    described
-        .map(Some)
-        .map_err(|failure| failure.hint("`berth service update` changes services that were made otherwise"))
+    described.map(Some).map_err(|failure| {
+        failure.hint("use `berth service update` for services that `berth up` did not create")
+    })
 }
 
 async fn describe(session: &Session, arn: &str) -> Result<EcsExpressGatewayService, Failure> {

@@ -43,7 +43,7 @@ fn docker(host: Option<&str>, arguments: &[&str]) -> Result<Output, Failure> {
     let failed = |why: String| {
         Failure::refused(format!("`docker {}` failed: {why}", arguments.first().copied().unwrap_or_default()))
             .hint(format!(
-                "remove what is left yourself: `docker rm -f $(docker ps -aq --filter label={LABEL})`"
+                "remove the remaining containers with `docker rm -f $(docker ps -aq --filter label={LABEL})`"
             ))
     };
     let output = command.args(arguments).output().map_err(|error| failed(error.to_string()))?;

@@ -112,7 +112,7 @@ pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> 
             Some(format!("its runtime is {}, not {asked}", state.runtime))
         });
     match difference {
-        Some(difference) => Err(Failure::usage(format!("there is a dev cluster already, and {difference}"))
+        Some(difference) => Err(Failure::usage(format!("a dev cluster already exists, and {difference}"))
             .hint("`berth dev` starts it as it is, `berth dev down` removes it")),
         None => Ok(()),
     }
@@ -245,7 +245,7 @@ mod tests {
         assert!(check_same(&state, &Wanted::default()).is_ok());
         assert!(check_same(&state, &wanted(1, 2)).is_ok());
         let failure = check_same(&state, &wanted(3, 2)).expect_err("another shape");
-        assert_eq!(failure.message, "there is a dev cluster already, and it has 1 controller, not 3");
+        assert_eq!(failure.message, "a dev cluster already exists, and it has 1 controller, not 3");
     }
 
     #[test]

@@ -32,10 +32,11 @@ fn find_in(program: &str, own_folder: &Path, path: &OsStr) -> Result<PathBuf, Fa
     places.find(|place| place.is_file()).ok_or_else(|| {
         let folder = own_folder.display();
         Failure::usage(format!(
-            "cannot find `{program}`: it is neither in {folder}, where `berth` is, nor in PATH"
-        )).hint(format!(
-            "Berth's package has all of its programs; `cargo install --git URL {program}` adds this one to a `berth` \
-             that came the same way; in a clone, `cargo build --workspace` builds all"
+            "cannot find `{program}`: it is neither next to `berth` in {folder} nor in PATH"
+        ))
+        .hint(format!(
+            "Berth's package includes all binaries; if you installed `berth` with cargo, run `cargo install \
+             --git URL {program}`; in a clone, run `cargo build --workspace`"
         ))
     })
 }

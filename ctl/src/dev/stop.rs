@@ -61,8 +61,8 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     remove_files(&state, dir)?;
     give_back_profile(context, &state)?;
     progress.done(&match removed {
-        0 => "the dev cluster is gone".to_owned(),
-        _ => format!("the dev cluster is gone, and with it {}", layout::counted(removed, "container")),
+        0 => "removed the dev cluster".to_owned(),
+        _ => format!("removed the dev cluster and {}", layout::counted(removed, "container")),
     });
     Ok(())
 }

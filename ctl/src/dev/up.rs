@@ -54,7 +54,7 @@ pub(crate) async fn up(
         }
     };
     let identity = ClusterIdentity::generate(&Entropy::system(), "us-east-1", "000000000000", "aws")
-        .or_usage(|| "making the keys".to_owned())?;
+        .or_usage(|| "generating the keys".to_owned())?;
     identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
     state.store(dir)?;
     let mut progress = Progress::start(&context.output, "starting");
@@ -107,7 +107,7 @@ async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failur
     let (binary, arguments) = layout::command(state, &member, dir);
     let binary = process::find(binary)?;
     let data_dir = member.data_dir(dir);
-    std::fs::create_dir_all(&data_dir).or_usage(|| format!("making {}", data_dir.display()))?;
+    std::fs::create_dir_all(&data_dir).or_usage(|| format!("creating {}", data_dir.display()))?;
     let ready_file = member.ready_file(dir);
     // Left over from the last time, it would say "ready" of a process that is not.
     let _ = std::fs::remove_file(&ready_file);
@@ -137,8 +137,8 @@ fn ended(member: &Member, dir: &Path) -> Failure {
     let log = member.log_file(dir);
     let last = process::tail(&log, LOG_LINES);
     let last = if last.is_empty() { String::new() } else { format!(":\n{last}") };
-    Failure::wait_failed(format!("{} ended{last}", member.name))
-        .hint(format!("its log is {}; `berth dev down` clears everything away", log.display()))
+    Failure::wait_failed(format!("{} exited{last}", member.name))
+        .hint(format!("its log is {}; `berth dev down` removes everything", log.display()))
 }
 
 fn late(what: &str, log: &Path) -> Failure {
@@ -166,7 +166,7 @@ async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Prog
             let missing = if has_leader && voting >= controllers { "agent-1" } else { "controller-1" };
             return Err(late(
                 &format!(
-                    "only {voting} of {controllers} controllers and {connected} of {agents} agents are there"
+                    "only {voting} of {controllers} controllers and {connected} of {agents} agents are ready"
                 ),
                 &dir.join(format!("{missing}.log")),
             ));

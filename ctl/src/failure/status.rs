@@ -16,7 +16,7 @@ pub(crate) fn from_status(status: &Status) -> Failure {
     let message = match (&reason, status.message()) {
         (Some(reason), "") => reason.clone(),
         (Some(reason), message) => format!("{message} ({reason})"),
-        (None, "") => format!("the controller answered {:?}", status.code()),
+        (None, "") => format!("the controller responded with {:?}", status.code()),
         (None, message) => message.to_owned(),
     };
     let failure = Failure::new(exit(status.code(), reason.as_deref()), message);
@@ -77,17 +77,13 @@ fn remedy(code: Code, reason: &str, message: &str) -> Option<&'static str> {
     }
     match code {
         Code::Unauthenticated => Some(
-            "the profile's access key is not one of this cluster's: \
-             `berth profile show` tells which is used, `berth init` on a controller's host makes the files anew",
+            "the profile's access key does not belong to this cluster: `berth profile show` shows the key \
+             in use, and `berth init` on a controller's host writes the files again",
         ),
-        Code::Unavailable => {
-            Some("is a majority of the controllers running? `berth controller list` shows them")
-        }
-        Code::DeadlineExceeded => {
-            Some("whether the request took effect is not known: look before you repeat it")
-        }
+        Code::Unavailable => Some("is a quorum of controllers running? Check with `berth controller list`"),
+        Code::DeadlineExceeded => Some("the request may have taken effect: check before you retry it"),
         Code::Unimplemented if reason.is_empty() => {
-            Some("the controller does not know this call: is it older than this `berth`?")
+            Some("the controller does not support this operation: is it older than this `berth`?")
         }
         _ => None,
     }
@@ -98,13 +94,14 @@ const REMEDIES: &[(&str, &str, &str)] = &[
     (
         "ClusterNotFoundException",
         "",
-        "`berth cluster list` shows the clusters, `--cluster NAME` chooses one, `berth cluster create NAME` makes one",
+        "`berth cluster list` shows the clusters, `--cluster NAME` selects one, `berth cluster create NAME` \
+         creates one",
     ),
     ("ServiceNotFoundException", "", "`berth service list` shows the services of the cluster"),
     (
         "ServiceNotActiveException",
         "",
-        "the service is deleted or draining: `berth service create` makes it anew",
+        "the service is deleted or draining: create it again with `berth service create`",
     ),
     (
         "ClusterContainsServicesException",
@@ -120,12 +117,12 @@ const REMEDIES: &[(&str, &str, &str)] = &[
     (
         "AccessDeniedException",
         "",
-        "the profile's access key may not do this: `berth profile list` shows the others",
+        "the profile's access key is not authorized for this: `berth profile list` shows other profiles",
     ),
     (
         "InvalidParameterException",
         "not idempotent",
-        "a service of this name exists: change it with `berth service update`, or delete it first",
+        "a service with this name already exists: change it with `berth service update`, or delete it first",
     ),
     (
         "InvalidParameterException",
@@ -135,12 +132,12 @@ const REMEDIES: &[(&str, &str, &str)] = &[
     (
         "InvalidParameterException",
         "taskId length",
-        "`berth ps --all` shows the tasks of the cluster, also the stopped ones",
+        "`berth ps --all` shows the tasks of the cluster, including stopped ones",
     ),
     (
         "InvalidParameterException",
         "task was not found",
-        "`berth ps --all` shows the tasks, also the stopped ones",
+        "`berth ps --all` shows all tasks, including stopped ones",
     ),
     (
         "ClientException",

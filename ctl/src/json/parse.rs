@@ -68,7 +68,7 @@ impl Parser {
             Json::String(text) if what != "a string" && text.parse::<f64>().is_ok() => ": remove the quotes",
             _ => "",
         };
-        self.mistake(format!("wants {what}, not {}{remedy}", describe(found)))
+        self.mistake(format!("expected {what}, not {}{remedy}", describe(found)))
     }
 
     /// Runs `read` one step deeper in the path.
@@ -98,8 +98,8 @@ impl Parser {
         }
         let Json::Object(members) = value else {
             if value.is_array() && descriptor.get_field_by_json_name(CONTAINERS).is_some() {
-                let way_out = format!("a list of containers belongs into `{CONTAINERS}`, beside a `family`");
-                return self.mistake(format!("wants an object, not a list: {way_out}"));
+                let way_out = format!("a list of containers belongs in `{CONTAINERS}`, next to `family`");
+                return self.mistake(format!("expected an object, not a list: {way_out}"));
             }
             return self.wanted("an object", value);
         };
@@ -171,11 +171,11 @@ impl Parser {
             },
             Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => match value.as_i64() {
                 Some(value) => Some(Value::I64(value)),
-                None => self.wanted("a whole number", value),
+                None => self.wanted("an integer", value),
             },
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => match value.as_i64().map(i32::try_from) {
                 Some(Ok(value)) => Some(Value::I32(value)),
-                _ => self.wanted("a whole number of at most 2147483647", value),
+                _ => self.wanted("an integer of at most 2147483647", value),
             },
             Kind::Uint32 | Kind::Fixed32 | Kind::Uint64 | Kind::Fixed64 | Kind::Float | Kind::Bytes => {
                 self.mistake("cannot be given in a file")
@@ -254,15 +254,15 @@ fn unknown(descriptor: &MessageDescriptor, name: &str) -> String {
         let inside = field.kind().as_message().and_then(|message| message.get_field_by_json_name(name));
         if inside.is_some() {
             let list = if field.is_list() { "[]" } else { "" };
-            return format!("no such member here; it belongs into `{}{list}`", field.json_name());
+            return format!("unknown field here; it belongs in `{}{list}`", field.json_name());
         }
     }
     if let Some(known) = nearest(name, fields.iter().map(FieldDescriptor::json_name)) {
-        return format!("no such member; did you mean `{known}`?");
+        return format!("unknown field; did you mean `{known}`?");
     }
     let mut known: Vec<&str> = fields.iter().map(FieldDescriptor::json_name).collect();
     known.sort_unstable();
-    format!("no such member; known are {}", known.join(", "))
+    format!("unknown field; expected one of {}", known.join(", "))
 }
 
 fn describe(value: &Json) -> String {

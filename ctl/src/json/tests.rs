@@ -43,8 +43,8 @@ fn task_definitions(dir: &Path) -> Vec<(String, Value)> {
 /// Collected documents are not all valid: a number in quotes, a member of another request, Windows' network mode.
 fn is_refused_by_aws_too(mistakes: &str) -> bool {
     let known = [
-        ".containerPort: wants a whole number",
-        "networkConfiguration: no such member",
+        ".containerPort: expected an integer",
+        "networkConfiguration: unknown field",
         "networkMode: `default` is not",
     ];
     mistakes.lines().all(|line| known.iter().any(|known| line.contains(known)))
@@ -145,35 +145,36 @@ fn members_come_in_the_order_of_the_schema() {
 #[test]
 fn mistakes_are_all_named_with_a_way_out() {
     let rows = [
-        (json!({"famly": "web"}), "famly: no such member; did you mean `family`?"),
+        (json!({"famly": "web"}), "famly: unknown field; did you mean `family`?"),
         (
             json!({"containerDefinitions": [{"name": "a"}, {"portMapings": []}]}),
-            "containerDefinitions[1].portMapings: no such member; did you mean `portMappings`?",
+            "containerDefinitions[1].portMapings: unknown field; did you mean `portMappings`?",
         ),
-        (json!({"image": "nginx"}), "image: no such member here; it belongs into `containerDefinitions[]`"),
+        (json!({"image": "nginx"}), "image: unknown field here; it belongs in `containerDefinitions[]`"),
         (
             json!({"networkMode": "brigde"}),
             "networkMode: `brigde` is not one of bridge, host, awsvpc, none; did you mean `bridge`?",
         ),
-        (json!({"cpu": 256}), "cpu: wants a string, not the number 256: put it in quotes"),
+        (json!({"cpu": 256}), "cpu: expected a string, not the number 256: put it in quotes"),
         (
             json!({"containerDefinitions": [{"cpu": "256"}]}),
-            "containerDefinitions[0].cpu: wants a whole number of at most 2147483647, not the string \"256\": remove \
-             the quotes",
+            "containerDefinitions[0].cpu: expected an integer of at most 2147483647, not the string \"256\": \
+             remove the quotes",
         ),
-        (json!({"containerDefinitions": {}}), "containerDefinitions: wants a list, not an object"),
+        (json!({"containerDefinitions": {}}), "containerDefinitions: expected a list, not an object"),
         (
             json!([]),
-            "the document: wants an object, not a list: a list of containers belongs into `containerDefinitions`, beside a \
-             `family`",
+            "the document: expected an object, not a list: a list of containers belongs in \
+             `containerDefinitions`, next to `family`",
         ),
         (
             json!({"logConfiguration": {}}),
-            "logConfiguration: no such member here; it belongs into `containerDefinitions[]`",
+            "logConfiguration: unknown field here; it belongs in `containerDefinitions[]`",
         ),
         (
             json!({"famly": "web", "cpu": true}),
-            "cpu: wants a string, not the boolean true: put it in quotes\n  famly: no such member; did you mean `family`?",
+            "cpu: expected a string, not the boolean true: put it in quotes\n  famly: unknown field; did you \
+             mean `family`?",
         ),
     ];
     for (document, expected) in rows {

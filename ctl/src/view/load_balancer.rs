@@ -62,7 +62,7 @@ pub(crate) fn details(known: &Known) -> Details {
     details
         .field("Name", balancer.load_balancer_name())
         .field("Address", address(balancer))
-        .field("Name in DNS", balancer.dns_name())
+        .field("DNS name", balancer.dns_name())
         .field("Scheme", balancer.scheme())
         .field("Security groups", balancer.security_groups.join(", "))
         .field("ARN", balancer.load_balancer_arn());
@@ -147,14 +147,14 @@ fn condition(condition: &RuleCondition) -> String {
 
 fn action(action: &Action) -> String {
     if let Some(check) = &action.jwt_validation_config {
-        return format!("check tokens of {}", check.issuer());
+        return format!("validate JWTs from {}", check.issuer());
     }
     if let Some(to) = &action.redirect_config {
         let protocol = to.protocol().to_lowercase();
         return format!("redirect to {protocol}://{}:{}{}", to.host(), to.port(), to.path());
     }
     if let Some(fixed) = &action.fixed_response_config {
-        return format!("answer {}", fixed.status_code());
+        return format!("fixed response {}", fixed.status_code());
     }
     let tuples = action.forward_config.iter().flat_map(|config| &config.target_groups);
     let shares: Vec<(&str, i32)> =

@@ -36,8 +36,8 @@ pub(crate) fn details(name: &ServiceName) -> Details {
         told.ttls_s.iter().map(|(kind, seconds)| format!("{kind} for {seconds} s")).collect();
     let endpoint = match told.endpoint.as_str() {
         "" => String::new(),
-        address if name.port == 0 => format!("{address}, where a host has a proxy"),
-        address => format!("{address}:{}, where a host has a proxy", name.port),
+        address if name.port == 0 => format!("{address}, on hosts with a proxy"),
+        address => format!("{address}:{}, on hosts with a proxy", name.port),
     };
     let mut details = Details::new();
     details

@@ -19,8 +19,8 @@ pub(crate) fn details(
     details.field("Tasks", format!("{} to {}", target.min_capacity(), target.max_capacity()));
     let suspended = target.suspended_state.unwrap_or_default();
     let parts = [
-        (suspended.dynamic_scaling_out_suspended(), "adding tasks"),
-        (suspended.dynamic_scaling_in_suspended(), "taking tasks away"),
+        (suspended.dynamic_scaling_out_suspended(), "scale-out"),
+        (suspended.dynamic_scaling_in_suspended(), "scale-in"),
         (suspended.scheduled_scaling_suspended(), "schedules"),
     ];
     let parts: Vec<&str> = parts.into_iter().filter(|(is_held, _)| *is_held).map(|(_, what)| what).collect();
@@ -67,7 +67,7 @@ fn schedules(actions: &[ScheduledAction]) -> Table {
     for action in actions {
         let bounds = action.scalable_target_action.unwrap_or_default();
         let count =
-            |count: Option<i32>| count.map_or_else(|| "as before".to_owned(), |count| count.to_string());
+            |count: Option<i32>| count.map_or_else(|| "unchanged".to_owned(), |count| count.to_string());
         table.row([
             action.scheduled_action_name().into(),
             format!("{} {}", action.schedule(), action.timezone()).trim_end().to_owned().into(),

@@ -10,11 +10,11 @@ use crate::time::date_time;
 pub(crate) fn explained(response: &ExplainResponse) -> String {
     let mut text = response.summary.clone();
     if !response.groups.is_empty() {
-        text.push_str(&format!("\nRefused by {}.", groups(&response.groups)));
+        text.push_str(&format!("\nRejected by {}.", groups(&response.groups)));
     }
     if let Some(recorded) = &response.recorded {
         text.push_str(&format!(
-            "\nLast refused {}: {}; closest {}: {}.",
+            "\nLast rejected {}: {}; closest {}: {}.",
             date_time(recorded.at.as_ref()),
             groups(&recorded.groups),
             short_id(&recorded.closest_container_instance_arn),

@@ -103,14 +103,14 @@ pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
         .field("Service", service_of_group(task.group()).unwrap_or_default())
         .field("Group", task.group())
         .field("Task definition", short(task.task_definition_arn()))
-        .field("Status", format!("{}, wanted {}", task.last_status(), task.desired_status()))
+        .field("Status", format!("{}, desired {}", task.last_status(), task.desired_status()))
         .field("Lost", lost(task))
         .field("Health", task.health_status().aws_name())
-        .field("Stopped because", task.stopped_reason())
+        .field("Stopped reason", task.stopped_reason())
         .field("Stop code", stop_code)
         .field("Container instance", short(place(task)))
         .field("Availability zone", task.availability_zone())
-        .field("Placed there because", placement(task))
+        .field("Placement reason", placement(task))
         .field("Queue", queue(task))
         .field("Started by", task.started_by())
         .field("CPU units", task.cpu())
@@ -128,7 +128,7 @@ pub(crate) fn details(task: &Task, now_unix_ms: i64) -> Details {
 /// When its host was lost, and what that means.
 fn lost(task: &Task) -> String {
     match date_time(task.connectivity_at.as_ref()) {
-        at if is_lost(task) => format!("with its host, at {at}; whether it still runs there nobody knows"),
+        at if is_lost(task) => format!("with its host, at {at}; it may still be running there"),
         _ => String::new(),
     }
 }
@@ -142,7 +142,7 @@ fn queue(task: &Task) -> String {
     let Some(queue) = &task.queue else { return String::new() };
     let expires = match date_time(queue.expires_at.as_ref()) {
         at if at.is_empty() => String::new(),
-        at => format!(", given up at {at}"),
+        at => format!(", expires at {at}"),
     };
     format!("priority {}{expires}", queue.priority())
 }

@@ -54,7 +54,7 @@ pub(crate) fn pulls(pulls: &[ImagePull], now_unix_ms: i64) -> Vec<String> {
     let line = |pull: &ImagePull| {
         let since = age(pull.started_at.as_ref(), now_unix_ms);
         let how_far = match (pull.layers, pull.total_bytes) {
-            (0, _) => "waiting for its turn".to_owned(),
+            (0, _) => "queued".to_owned(),
             (layers, 0) => format!("{} of {layers} layers", pull.layers_done),
             (layers, total) => {
                 let (done, came, total) = (pull.layers_done, bytes(pull.bytes), bytes(total));
@@ -99,7 +99,7 @@ mod tests {
             ..Default::default()
         };
         let told = pulls(&[pull(0, 0, 0, 0), pull(3, 1, 1 << 20, 4 << 20)], 0);
-        assert!(told[0].ends_with("waiting for its turn"), "{}", told[0]);
+        assert!(told[0].ends_with("queued"), "{}", told[0]);
         assert!(told[1].ends_with("1.00 MiB of 4.00 MiB, 1 of 3 layers"), "{}", told[1]);
     }
 }

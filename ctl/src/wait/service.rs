@@ -140,9 +140,8 @@ async fn follow(
             let failure = Failure::timed_out(format!("not stable after {timeout:?}: {}", lines.join("; ")));
             return Err(match last_event {
                 Some(event) => failure.hint(format!("its last event: {}", event.message())),
-                None => {
-                    failure.hint(format!("`berth service events {}` tells what holds it up", names.join(" ")))
-                }
+                None => failure
+                    .hint(format!("`berth service events {}` shows what is blocking it", names.join(" "))),
             });
         }
         tokio::time::sleep(POLL).await;
@@ -155,7 +154,8 @@ fn failed((verdict, service): (&Verdict, &Service)) -> Option<Failure> {
     };
     let name = service.service_name();
     Some(Failure::wait_failed(format!("service {name}: {reason}")).hint(format!(
-        "`berth service events {name}` tells what happened, `berth ps --all --service {name}` how its tasks ended"
+        "see `berth service events {name}` for what happened, and `berth ps --all --service {name}` for why \
+         its tasks stopped"
     )))
 }
 
@@ -237,7 +237,7 @@ impl Watch {
             let is_older = primary.created_at.as_ref().map(unix_ms) < wanted.created_at.as_ref().map(unix_ms);
             if is_other && (is_older || wanted.task_definition != primary.task_definition) {
                 return Verdict::Failed(format!(
-                    "it went to {} instead of {}: rolled back, or changed by somebody else",
+                    "it is now at {} instead of {}: it was rolled back or updated by someone else",
                     short(primary.task_definition()),
                     short(wanted.task_definition())
                 ));

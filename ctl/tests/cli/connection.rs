@@ -53,7 +53,7 @@ async fn nobody_at_the_endpoint_is_code_3_and_names_the_remedy() {
     let ran = run_in(home.path(), "cluster list").await;
     assert_eq!(ran.code, 2);
     assert!(
-        ran.stderr.starts_with("error: there is no cluster to talk to yet\nhint: `berth dev`"),
+        ran.stderr.starts_with("error: no cluster is configured yet\nhint: `berth dev`"),
         "{}",
         ran.stderr
     );
@@ -96,7 +96,7 @@ async fn another_clusters_certificate_is_code_3() {
     assert_eq!(made.code, 0, "{}", made.stderr);
     let ran = run_in(other.path(), "cluster list").await;
     assert_eq!(ran.code, 3, "{}", ran.stderr);
-    assert!(ran.stderr.contains("not with a certificate of this profile's authority"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("not signed by this profile's CA"), "{}", ran.stderr);
 }
 
 #[tokio::test]
@@ -116,7 +116,10 @@ async fn what_is_missing_is_code_1_and_what_was_found_is_shown() {
     let stage = Stage::new(Script { clusters: clusters(), ..Script::default() }).await;
     let ran = stage.berth("cluster describe prod staging -o name").await;
     assert_eq!((ran.code, ran.stdout.as_str()), (1, "prod\n"));
-    assert_eq!(ran.stderr, "error: there is no cluster `staging`\nhint: `berth cluster list` shows all\n");
+    assert_eq!(
+        ran.stderr,
+        "error: there is no cluster `staging`\nhint: `berth cluster list` shows all clusters\n"
+    );
 }
 
 #[tokio::test]

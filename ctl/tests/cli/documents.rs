@@ -40,7 +40,7 @@ async fn yaml_is_read_from_standard_input_and_a_mistake_is_code_2() {
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
-        "error: standard input:\n  containerDefinitions[0].nmae: no such member; did you mean `name`?\n"
+        "error: standard input:\n  containerDefinitions[0].nmae: unknown field; did you mean `name`?\n"
     );
 }
 

@@ -55,7 +55,7 @@ async fn a_priority_is_one_in_a_queue() {
 
 #[tokio::test]
 async fn a_described_task_says_why_it_is_where_it_is() {
-    let summary = "2 of 3 instances could take it (of the others 1: memory).";
+    let summary = "2 of 3 instances were eligible (excluded: 1: memory).";
     let decision = PlacementDecision { summary: Some(summary.to_owned()), ..PlacementDecision::default() };
     let queue = QueueStatus { priority: Some(7), expires_at: None };
     let told = Task { placement_decision: Some(decision), queue: Some(queue), ..task("STOPPED") };
@@ -85,7 +85,7 @@ async fn explanations_name_every_instance() {
     for line in ["task explain --run web", "service explain web"] {
         let ran = stage.berth(line).await;
         let told =
-            ["A task would be placed.", "Refused by 1 instance: cpu.", "chosen", "cpu 512 needed, 300 free"];
+            ["A task would be placed.", "Rejected by 1 instance: cpu.", "chosen", "cpu 512 needed, 300 free"];
         assert!(told.iter().all(|text| ran.stdout.contains(text)), "{line}: {}", ran.stdout);
     }
     let calls = calls.lock().await;
@@ -101,7 +101,7 @@ async fn a_drain_shows_what_it_waits_for() {
         task_arn: task("RUNNING").task_arn().to_owned(),
         service: "web".to_owned(),
         last_status: "RUNNING".to_owned(),
-        reason: "its successor finds no place".to_owned(),
+        reason: "its replacement cannot be placed".to_owned(),
     };
     let drain = Drain {
         container_instance_arn: instance(1),
@@ -114,7 +114,7 @@ async fn a_drain_shows_what_it_waits_for() {
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
     let ran = stage.berth(&format!("instance drain {:032x} --deadline 90s --stop-standalone", 1)).await;
-    let told = ["DRAINING", "1/3", "its successor finds no place"];
+    let told = ["DRAINING", "1/3", "its replacement cannot be placed"];
     assert!(told.iter().all(|text| ran.stdout.contains(text)), "{} {}", ran.stdout, ran.stderr);
     assert!(calls.lock().await.contains(&"DrainInstances Some(90) true".to_owned()));
 }
@@ -142,14 +142,16 @@ async fn a_dry_run_shows_moves_and_what_is_held_back() {
         to_availability_zone: "b".to_owned(),
         reason: "zone a has 3 tasks, b has 1".to_owned(),
     };
-    let rebalance =
-        RebalanceResponse { moves: vec![one], held_back: vec!["api: it is not steady".to_owned()] };
+    let rebalance = RebalanceResponse {
+        moves: vec![one],
+        held_back: vec!["api: it is not in a steady state".to_owned()],
+    };
     let script = scripted(Answers { rebalance, ..Answers::default() });
     let calls = script.calls.clone();
     let stage = Stage::new(script).await;
     let ran = stage.berth("service rebalance --dry-run").await;
     assert!(ran.stdout.contains("zone a has 3 tasks, b has 1"), "{}", ran.stdout);
-    assert!(ran.stderr.contains("api: it is not steady"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("api: it is not in a steady state"), "{}", ran.stderr);
     assert_eq!(*calls.lock().await, ["Rebalance dry run true"]);
 }
 

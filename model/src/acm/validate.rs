@@ -57,7 +57,7 @@ pub fn import(
         }
         let known = find(request.certificate_arn(), view)?;
         if known.request.is_some() {
-            let text = "A certificate that was requested is renewed by itself, and cannot be imported over.";
+            let text = "A requested certificate is renewed automatically and cannot be reimported.";
             return Err(ApiError::new(Exception::Validation, text));
         }
         Some(known)
@@ -92,13 +92,13 @@ pub fn request(
         return unsupported(&format!("Validation method {}", request.validation_method()));
     }
     if !["", KEY_ALGORITHM].contains(&request.key_algorithm()) {
-        return unsupported(&format!("Key algorithm {}, where {KEY_ALGORITHM} is,", request.key_algorithm()));
+        return unsupported(&format!("Key algorithm {} (use {KEY_ALGORITHM})", request.key_algorithm()));
     }
     let is_logged = |given: &pb::CertificateOptions| {
         ["", LOGGED].contains(&given.certificate_transparency_logging_preference())
     };
     if !request.options.as_ref().is_none_or(is_logged) {
-        return unsupported("A certificate that is in no transparency log");
+        return unsupported("Disabling certificate transparency logging");
     }
     let token = request.idempotency_token();
     let is_same = |known: &&Certificate| {
@@ -149,7 +149,7 @@ fn names(request: &pb::RequestCertificateRequest) -> Result<Vec<String>, ApiErro
                 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
         if name.len() > 253 || !name.contains('.') || !name.split('.').all(is_label) {
-            return refuse(format!("'{name}' is not the name of a host, such as shop.example.com."));
+            return refuse(format!("'{name}' is not a valid domain name, such as shop.example.com."));
         }
         let name = name.to_lowercase();
         if !names.contains(&name) {
@@ -166,7 +166,7 @@ fn check_number(view: &State) -> Result<(), ApiError> {
     if view.certificates().count() < CERTIFICATES {
         return Ok(());
     }
-    let text = format!("There cannot be more than {CERTIFICATES} certificates.");
+    let text = format!("The limit of {CERTIFICATES} certificates is reached.");
     Err(ApiError::new(Exception::LimitExceeded, text))
 }
 

@@ -37,7 +37,7 @@ pub fn plan(
         None => scaler.follow((samples, source), ids).map(Change::Scale),
     };
     if let Some(change) = change {
-        plan.notes.push(format!("{key} has another count, or a reason why not"));
+        plan.notes.push(format!("{key} has a new scaling activity"));
         plan.commands.push(Command::Autoscaling(Box::new(change)));
     }
     plan
@@ -130,7 +130,7 @@ impl Scaler<'_> {
         let scaling = bounds.zip(count).filter(|(_, count)| *count != self.service.desired_count);
         let scaling = scaling.map(|(bounds, count)| {
             let cause = Cause::Schedule { name: name.to_owned() };
-            let inputs = format!("{} tasks were wanted", self.service.desired_count);
+            let inputs = format!("the desired count was {}", self.service.desired_count);
             self.scaling(Activity { inputs, ..self.activity(count, cause, bounds, ids) })
         });
         let (service, generation) = (self.target.service.clone(), self.target.generation);
@@ -151,10 +151,10 @@ impl Scaler<'_> {
 fn told(tracking: &Tracking, (vote, value): (Vote, f64), ready: u32) -> String {
     let (metric, target) = (&tracking.metric, tracking.target);
     let wanted = match vote {
-        Vote::Out(count) | Vote::In(count) => format!(", which asks for {count}"),
+        Vote::Out(count) | Vote::In(count) => format!(", which requires {count}"),
         Vote::Stay | Vote::Unknown => String::new(),
     };
-    format!("{metric} was at {value:.1} with {target} as its target and {ready} tasks running{wanted}")
+    format!("{metric} was at {value:.1} with a target of {target} and {ready} tasks running{wanted}")
 }
 
 #[cfg(test)]

@@ -57,16 +57,16 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mistake {
     /// There is none.
-    #[error("there has to be a step adjustment")]
+    #[error("at least one step adjustment is required")]
     None,
     /// Neither bound of one among several.
-    #[error("a step adjustment without bounds has to be the only one")]
+    #[error("a step adjustment without bounds must be the only one")]
     Unbounded,
     /// One ends before it begins.
-    #[error("the lower bound of a step adjustment has to be less than its upper bound")]
+    #[error("the lower bound of a step adjustment must be less than its upper bound")]
     Reversed,
     /// Two are open at the same end.
-    #[error("only one step adjustment can be without a lower bound, and one without an upper bound")]
+    #[error("at most one step adjustment can have no lower bound, and at most one no upper bound")]
     OpenTwice,
     /// Two are for the same values.
     #[error("the intervals of step adjustments can not overlap")]
@@ -75,10 +75,10 @@ pub enum Mistake {
     #[error("there can not be a gap between the intervals of step adjustments")]
     Gap,
     /// It begins below the threshold and does not go on.
-    #[error("with a negative lower bound there has to be a step adjustment without a lower bound")]
+    #[error("a negative lower bound requires a step adjustment without a lower bound")]
     NoLowest,
     /// It ends above the threshold and does not go on.
-    #[error("with a positive upper bound there has to be a step adjustment without an upper bound")]
+    #[error("a positive upper bound requires a step adjustment without an upper bound")]
     NoHighest,
 }
 

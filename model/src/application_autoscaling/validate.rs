@@ -44,7 +44,7 @@ pub fn register(
         service.ok_or_else(|| invalid(format!("ECS service doesn't exist: {}", resource_id(&key))))?;
     check_kind(service)?;
     if known.is_none() && tables.targets().count() >= SCALABLE_TARGETS {
-        let text = format!("There are {SCALABLE_TARGETS} scalable targets already, which is the limit.");
+        let text = format!("The limit of {SCALABLE_TARGETS} scalable targets is reached.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let bounds = bounds(request, known)?;
@@ -79,7 +79,7 @@ pub fn register(
 fn check_kind(service: &Service) -> Result<(), ApiError> {
     if service.is_daemon() {
         return Err(invalid(
-            "A service with the scheduling strategy DAEMON has a task on every instance: its count can not scale.",
+            "A service with the DAEMON scheduling strategy runs one task on every instance and cannot be scaled.",
         ));
     }
     Ok(())
@@ -89,7 +89,7 @@ fn bounds(request: &pb::RegisterScalableTargetRequest, known: Option<&Target>) -
     let count = |name: &str, given: Option<i32>, known: Option<u32>| match (given, known) {
         (Some(given), _) => capacity(name, given),
         (None, Some(known)) => Ok(known),
-        (None, None) => Err(invalid(format!("{name} has to be given for a new scalable target."))),
+        (None, None) => Err(invalid(format!("{name} is required for a new scalable target."))),
     };
     let min = count("MinCapacity", request.min_capacity, known.map(|known| known.bounds.min))?;
     let max = count("MaxCapacity", request.max_capacity, known.map(|known| known.bounds.max))?;
@@ -232,7 +232,7 @@ fn tags(given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Ap
 fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<ServiceKey, ApiError> {
     let only = |name: &str, given: Option<&str>, own: &str| match given {
         Some(given) if given == own => Ok(()),
-        given => Err(invalid(format!("{name} has to be {own}, is {:?}.", given.unwrap_or_default()))),
+        given => Err(invalid(format!("{name} must be {own}, is {:?}.", given.unwrap_or_default()))),
     };
     only("ServiceNamespace", namespace, NAMESPACE)?;
     only("ScalableDimension", dimension, DIMENSION)?;
@@ -242,7 +242,7 @@ fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<Servic
         ["service", cluster, name] if !cluster.is_empty() && !name.is_empty() => {
             Ok(ServiceKey { cluster: ClusterName::new(cluster), name: ServiceName::new(name) })
         }
-        _ => Err(invalid(format!("ResourceId has to be service/CLUSTER/SERVICE, is {resource:?}."))),
+        _ => Err(invalid(format!("ResourceId must be service/CLUSTER/SERVICE, is {resource:?}."))),
     }
 }
 

@@ -186,10 +186,10 @@ fn combine(one: &Value, other: &Value, operate: &dyn Fn(f64, f64) -> Option<f64>
             Value::List(list.iter().map(|other| both(one, other)).collect())
         }
         (Value::List(_), Value::List(_)) => {
-            return Err(Mistake("Two lists of metrics can not be computed with each other.".to_owned()));
+            return Err(Mistake("An operator cannot be applied to two arrays of time series.".to_owned()));
         }
         (Value::Text(_), _) | (_, Value::Text(_)) => {
-            return Err(Mistake("A text can not be computed with.".to_owned()));
+            return Err(Mistake("A string cannot be used as an operand.".to_owned()));
         }
     })
 }

@@ -69,7 +69,8 @@ pub enum Statistic {
 /// A text names no statistic that is kept.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no statistic that is kept: SampleCount, Average, Sum, Minimum, Maximum and percentiles such as p99.9 are. Trimmed means are not supported."
+    "{0:?} is not a supported statistic: use SampleCount, Average, Sum, Minimum, Maximum or a percentile \
+     such as p99.9. Trimmed means are not supported."
 )]
 pub struct NoStatistic(String);
 

@@ -37,7 +37,8 @@ const NOT_EVALUATED: &str = "The alarm is not evaluated.";
 const REASON_LENGTH: usize = 1_023;
 
 /// Why an action fails that is an ARN of something else than a policy.
-const NOBODY: &str = "there is no such policy, and nothing else here carries out ARNs; give a URL instead";
+const NOBODY: &str =
+    "the scaling policy does not exist, and other ARNs are not supported as actions; use a URL instead";
 
 /// Plans for a region.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
@@ -48,7 +49,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
         Subject::Figures(watch) => {
             // All alarms of a region share one reconciler key, so a panic is contained here.
             catch_unwind(AssertUnwindSafe(|| judge(alarm, watch, source, until, now)))
-                .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the log of the leader.", now))
+                .unwrap_or_else(|_| not_evaluated(alarm, "Internal error: see the leader's log.", now))
         }
         Subject::Alarms(_) => None,
     });
@@ -60,7 +61,7 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
         transitions = view.cloudwatch().alarms().filter_map(combined).collect();
     }
     if !transitions.is_empty() {
-        plan.notes.push(format!("{} alarms are in another state", transitions.len()));
+        plan.notes.push(format!("{} alarms changed state", transitions.len()));
         for batch in transitions.chunks(TRANSITIONS_PER_COMMAND) {
             plan.commands.push(Command::Cloudwatch(Box::new(Change::SetStates(batch.to_vec()))));
         }

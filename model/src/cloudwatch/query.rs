@@ -63,7 +63,8 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
             && id.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
         if !is_id {
             return Err(format!(
-                "The Id of a query begins with a lowercase letter, and has letters, digits and _: {id:?}."
+                "The Id of a query must begin with a lowercase letter and contain only letters, digits and \
+                 _: {id:?}."
             ));
         }
         if parsed.iter().any(|other| other.id == id) {
@@ -76,7 +77,7 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
                 text: text.to_owned(),
                 period: query.period.map(period).transpose()?,
             },
-            _ => return Err(format!("The query {id} has either a MetricStat or an Expression.")),
+            _ => return Err(format!("The query {id} must have either a MetricStat or an Expression.")),
         };
         let (id, label) = (id.to_owned(), query.label().to_owned());
         parsed.push(Query { id, label, is_returned: query.return_data.unwrap_or(true), what });
@@ -87,7 +88,7 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
 fn metric(stat: &pb::MetricStat) -> Result<What, String> {
     let given = stat.metric.clone().unwrap_or_default();
     if given.namespace().is_empty() || given.metric_name().is_empty() {
-        return Err("A MetricStat has a Metric with a Namespace and a MetricName.".to_owned());
+        return Err("A MetricStat requires a Metric with a Namespace and a MetricName.".to_owned());
     }
     Ok(What::Metric {
         metric: Metric::of(given.namespace(), given.metric_name(), &given.dimensions),
@@ -99,7 +100,7 @@ fn metric(stat: &pb::MetricStat) -> Result<What, String> {
 
 /// Seconds of a period. What is shorter than a minute is not kept.
 pub fn period(seconds: i32) -> Result<Duration, String> {
-    let wrong = || format!("A Period is 60 seconds or a multiple of it, not {seconds}.");
+    let wrong = || format!("Period must be a multiple of 60 seconds, not {seconds}.");
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).ok_or_else(wrong)?;
     if seconds % RESOLUTION.as_secs() != 0 { Err(wrong()) } else { Ok(Duration::from_secs(seconds)) }
 }
@@ -178,7 +179,7 @@ pub fn answer<'a>(
         (Some(Value::List(list)), _) => (query, Ok(list)),
         (Some(Value::Number(_) | Value::Text(_)), _) => (
             query,
-            Err(Mistake("It comes to a number and not to a time series: TIME_SERIES makes one.".into())),
+            Err(Mistake("The result is a scalar, not a time series: convert it with TIME_SERIES.".into())),
         ),
         (None, Some(mistake)) => (query, Err(mistake)),
         (None, None) => (query, Err(Mistake("The expression has a circular reference.".into()))),

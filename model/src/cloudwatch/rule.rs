@@ -25,7 +25,8 @@ pub enum Rule {
 /// A text is no rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "AlarmRule is not valid at {0:?}: it is made of ALARM(\"name\"), OK(\"name\"), INSUFFICIENT_DATA(\"name\"), TRUE, FALSE, AND, OR, NOT and parentheses, with alarms of this account and region"
+    "AlarmRule is not valid at {0:?}: use ALARM(\"name\"), OK(\"name\"), INSUFFICIENT_DATA(\"name\"), TRUE, \
+     FALSE, AND, OR, NOT and parentheses, with alarms in this account and region"
 )]
 pub struct NoRule(String);
 

@@ -34,7 +34,8 @@ struct Text {
 /// A text is no search.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "The search {0:?} can not be read: it is made of {{Namespace,Dimension}}, NAME=\"VALUE\", NAME=(\"A\" OR \"B\"), NOT and texts."
+    "The search expression {0:?} is not valid: use {{Namespace,Dimension}}, NAME=\"VALUE\", NAME=(\"A\" OR \
+     \"B\"), NOT and search terms."
 )]
 pub struct NoSearch(String);
 

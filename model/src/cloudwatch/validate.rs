@@ -54,12 +54,12 @@ const UNITS: [&str; 27] = [
 fn check_names(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Result<(), ApiError> {
     for (what, text) in [("Namespace", namespace), ("MetricName", name)] {
         if text.is_empty() || text.chars().count() > NAME_LENGTH || text.chars().any(char::is_control) {
-            return Err(invalid(format!("{what} has 1 to {NAME_LENGTH} characters: {text:?}.")));
+            return Err(invalid(format!("{what} must have 1 to {NAME_LENGTH} characters: {text:?}.")));
         }
     }
     if dimensions.len() > DIMENSIONS {
         return Err(invalid(format!(
-            "A metric has at most {DIMENSIONS} dimensions, not {}.",
+            "A metric can have at most {DIMENSIONS} dimensions, not {}.",
             dimensions.len()
         )));
     }
@@ -69,10 +69,10 @@ fn check_names(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Res
             (1..=most).contains(&text.chars().count()) && !text.chars().any(char::is_control)
         };
         if !fits(name, NAME_LENGTH) || !fits(value, VALUE_LENGTH) {
-            return Err(invalid(format!("A dimension has a name and a value: {name:?} is {value:?}.")));
+            return Err(invalid(format!("A dimension requires a name and a value: {name:?} is {value:?}.")));
         }
         if dimensions[..at].iter().any(|other| other.name() == name) {
-            return Err(invalid(format!("A metric has each dimension once, and {name} is there twice.")));
+            return Err(invalid(format!("The dimension {name} is specified twice.")));
         }
     }
     Ok(())
@@ -82,7 +82,7 @@ fn check_unit(unit: &str) -> Result<(), ApiError> {
     if unit.is_empty() || UNITS.contains(&unit) {
         return Ok(());
     }
-    Err(invalid(format!("{unit:?} is no unit: those that there are are {}.", UNITS.join(", "))))
+    Err(invalid(format!("{unit:?} is not a valid unit. Valid units: {}.", UNITS.join(", "))))
 }
 
 fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {

@@ -36,7 +36,7 @@ fn error(exception: Exception, text: impl Into<String>) -> ApiError {
 
 fn plain<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.is_empty() || text.chars().count() > NAME_LENGTH || text.chars().any(char::is_control) {
-        return Err(ApiError::invalid(format!("{what} has 1 to {NAME_LENGTH} characters: {text:?}.")));
+        return Err(ApiError::invalid(format!("{what} must have 1 to {NAME_LENGTH} characters: {text:?}.")));
     }
     Ok(text)
 }
@@ -74,18 +74,13 @@ pub fn create(
 ) -> Accepted<String> {
     let name = plain("applicationName", request.application_name())?;
     if request.compute_platform() != PLATFORM {
-        return Err(unsupported(&format!(
-            "The computePlatform {:?}, where ECS is,",
-            request.compute_platform()
-        )));
+        return Err(unsupported(&format!("The computePlatform {:?} (use ECS)", request.compute_platform())));
     }
     if view.codedeploy().application(name).is_some() {
         return Err(error(Exception::ApplicationExists, format!("Application already exists: {name}")));
     }
     if view.codedeploy().applications().count() >= CODE_APPLICATIONS {
-        return Err(ApiError::invalid(format!(
-            "There are {CODE_APPLICATIONS} applications, which is the limit."
-        )));
+        return Err(ApiError::invalid(format!("The limit of {CODE_APPLICATIONS} applications is reached.")));
     }
     let application = Application {
         name: name.to_owned(),
@@ -177,20 +172,23 @@ fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::Deploy
     });
     if (style.deployment_type(), style.deployment_option()) != ("BLUE_GREEN", "WITH_TRAFFIC_CONTROL") {
         return Err(ApiError::invalid(
-            "For ECS deployment group, deploymentType is BLUE_GREEN and deploymentOption WITH_TRAFFIC_CONTROL.",
+            "For ECS deployment group, deploymentType must be BLUE_GREEN and deploymentOption \
+             WITH_TRAFFIC_CONTROL.",
         ));
     }
     let times = spec.blue_green_deployment_configuration.get_or_insert_default();
     let end = times.terminate_blue_instances_on_deployment_success.get_or_insert_default();
     end.termination_wait_time_in_minutes.get_or_insert(0);
     if end.action.get_or_insert_with(|| "TERMINATE".to_owned()) != "TERMINATE" {
-        return Err(unsupported("KEEP_ALIVE for the tasks that are replaced"));
+        return Err(unsupported("KEEP_ALIVE for the original tasks"));
     }
     let ready = times.deployment_ready_option.get_or_insert_default();
     ready.wait_time_in_minutes.get_or_insert(0);
     ready.action_on_timeout.get_or_insert_with(|| "CONTINUE_DEPLOYMENT".to_owned());
     let [service] = spec.ecs_services.as_slice() else {
-        return Err(ApiError::invalid("For ECS deployment group, ecsServices has exactly one service."));
+        return Err(ApiError::invalid(
+            "For ECS deployment group, ecsServices must have exactly one service.",
+        ));
     };
     crate::ecs::validate::service::find(Some(service.cluster_name()), Some(service.service_name()), view)?;
     deployment::pair(&spec, view)?;

@@ -45,7 +45,7 @@ pub enum Rejection {
     #[error(transparent)]
     Refused(#[from] ApiError),
     /// Decided from a generation that is no longer the newest.
-    #[error("decided at generation {seen}, now {current}")]
+    #[error("based on generation {seen}, but the current one is {current}")]
     Stale {
         /// The generation it was decided from.
         seen: Generation,
@@ -53,7 +53,7 @@ pub enum Rejection {
         current: Generation,
     },
     /// The family has come further meanwhile.
-    #[error("revision {tried} is not the next, {next} is")]
+    #[error("revision {tried} is not the next revision, which is {next}")]
     RevisionTaken {
         /// The revision that was to be registered.
         tried: u32,
@@ -61,7 +61,7 @@ pub enum Rejection {
         next: u32,
     },
     /// What it is about is not there.
-    #[error("{kind} {id} is not there")]
+    #[error("{kind} {id} does not exist")]
     Gone {
         /// The kind of thing.
         kind: std::borrow::Cow<'static, str>,
@@ -69,7 +69,7 @@ pub enum Rejection {
         id: String,
     },
     /// Another instance has these addresses.
-    #[error("instance {instance} has addresses of {block}")]
+    #[error("instance {instance} already has addresses in {block}")]
     AddressesTaken {
         /// The block that was to be given.
         block: String,

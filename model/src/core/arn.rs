@@ -222,7 +222,7 @@ pub enum Elsewhere {
 
 /// The text is an ARN of another kind of resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the ARN names another kind of resource")]
+#[error("the ARN is for a different resource type")]
 pub struct NotThisKind;
 
 /// FNV-1a over 128 bits: spreads container names over ids without a cryptographic need.

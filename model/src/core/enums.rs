@@ -9,7 +9,7 @@ pub fn members<E: TryFrom<i32> + AwsName>(member: &str, numbers: &[i32]) -> Resu
     let read = |number: &i32| {
         E::try_from(*number).ok().filter(|value| !value.aws_name().is_empty()).ok_or_else(|| {
             let known: Vec<&str> = E::ALL.iter().map(|value| value.aws_name()).collect();
-            ApiError::invalid(format!("{member} takes {}.", known.join(", ")))
+            ApiError::invalid(format!("{member} must be one of {}.", known.join(", ")))
         })
     };
     numbers.iter().map(read).collect()

@@ -63,7 +63,7 @@ pub(crate) fn none<T>(next_token: Option<&str>, max_results: Option<i32>) -> Res
 }
 
 fn invalid_token() -> ApiError {
-    ApiError::invalid("Invalid token. Use the nextToken of the page before, unchanged.")
+    ApiError::invalid("Invalid token. Use the nextToken from the previous page, unchanged.")
 }
 
 // === impl Bounds ===

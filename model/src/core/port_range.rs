@@ -13,7 +13,7 @@ pub struct PortRange {
 
 /// A text that is no range of ports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it must be two ports from 1 to 65535 with a hyphen between them, the lower first.")]
+#[error("it must be two ports from 1 to 65535 separated by a hyphen, the lower first.")]
 pub struct NotARange;
 
 // === impl PortRange ===

@@ -32,12 +32,14 @@ enum Times {
 pub enum Mistake {
     /// It is none of the three kinds.
     #[error(
-        "{0:?} is no schedule: write cron(minutes hours day-of-month month day-of-week year), rate(number unit) or at(yyyy-mm-ddThh:mm:ss)"
+        "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week year), \
+         rate(number unit) or at(yyyy-mm-ddThh:mm:ss)"
     )]
     Kind(String),
     /// The fields of a cron expression.
     #[error(
-        "{text:?} is no cron expression with the fields minutes, hours, day of month, month, day of week and year: {cause}"
+        "{text:?} is not a cron expression with the fields minutes, hours, day of month, month, day of week \
+         and year: {cause}"
     )]
     Cron {
         /// What was given.
@@ -47,7 +49,8 @@ pub enum Mistake {
     },
     /// The fields of a cron expression of a rule that mutes.
     #[error(
-        "{text:?} is no cron expression with the fields minutes, hours, day of month, month and day of week: {cause}"
+        "{text:?} is not a cron expression with the fields minutes, hours, day of month, month and day of \
+         week: {cause}"
     )]
     Crontab {
         /// What was given.
@@ -57,19 +60,21 @@ pub enum Mistake {
     },
     /// It is neither of the two kinds that mute.
     #[error(
-        "{0:?} is no schedule: write cron(minutes hours day-of-month month day-of-week) or at(yyyy-mm-ddThh:mm)"
+        "{0:?} is not a valid schedule: use cron(minutes hours day-of-month month day-of-week) or \
+         at(yyyy-mm-ddThh:mm)"
     )]
     Mute(String),
     /// The number and the unit of a rate.
     #[error(
-        "{0:?} is no rate: write a number and minute, minutes, hour, hours, day or days, such as rate(5 minutes)"
+        "{0:?} is not a valid rate: use a number and minute, minutes, hour, hours, day or days, such as \
+         rate(5 minutes)"
     )]
     Rate(String),
     /// The time of an `at`.
-    #[error("{0:?} is no time: write yyyy-mm-ddThh:mm:ss")]
+    #[error("{0:?} is not a valid time: use yyyy-mm-ddThh:mm:ss")]
     At(String),
     /// The name of a time zone.
-    #[error("{0:?} is no time zone: write a name such as Europe/Berlin")]
+    #[error("{0:?} is not a valid time zone: use a name such as Europe/Berlin")]
     Zone(String),
 }
 
@@ -227,16 +232,16 @@ mod tests {
     #[test]
     fn what_is_no_schedule_is_refused_with_its_cause() {
         let rows = [
-            ("every day", "", "is no schedule"),
+            ("every day", "", "is not a valid schedule"),
             ("cron(0 6 * * ?)", "", "it has 5"),
-            ("cron(99 6 * * ? *)", "", "is no cron expression"),
-            ("cron(0 25-3 * * ? *)", "", "is no cron expression"),
-            ("cron(0 22-3/0 * * ? *)", "", "is no cron expression"),
-            ("rate(1 minutes)", "", "is no rate"),
-            ("rate(5 minute)", "", "is no rate"),
-            ("rate(0 minutes)", "", "is no rate"),
-            ("at(tomorrow)", "", "is no time"),
-            ("rate(1 minute)", "Berlin", "is no time zone"),
+            ("cron(99 6 * * ? *)", "", "is not a cron expression"),
+            ("cron(0 25-3 * * ? *)", "", "is not a cron expression"),
+            ("cron(0 22-3/0 * * ? *)", "", "is not a cron expression"),
+            ("rate(1 minutes)", "", "is not a valid rate"),
+            ("rate(5 minute)", "", "is not a valid rate"),
+            ("rate(0 minutes)", "", "is not a valid rate"),
+            ("at(tomorrow)", "", "is not a valid time"),
+            ("rate(1 minute)", "Berlin", "is not a valid time zone"),
         ];
         for (text, zone, expected) in rows {
             let mistake = Schedule::parse(text, zone).unwrap_err().to_string();

@@ -34,7 +34,7 @@ pub fn parse(tags: &[pb::Tag]) -> Result<Vec<Tag>, ApiError> {
         check(key, value)?;
         if !keys.insert(key) {
             return Err(ApiError::invalid(format!(
-                "Duplicate tag keys found: {key} is there more than once."
+                "Duplicate tag keys found: {key} is specified more than once."
             )));
         }
         parsed.push(Tag { key: key.to_owned(), value: value.to_owned() });
@@ -91,7 +91,7 @@ fn check(key: &str, value: &str) -> Result<(), ApiError> {
         return refuse(format!("Tag keys that begin with aws: are reserved: {key}."));
     }
     if !key.chars().chain(value.chars()).all(is_allowed) {
-        let message = format!("Tag {key} may only have letters, numbers, spaces and + - = . _ : / @ in it.");
+        let message = format!("Tag {key} may only contain letters, numbers, spaces and + - = . _ : / @.");
         return refuse(message);
     }
     Ok(())

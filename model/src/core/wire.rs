@@ -54,7 +54,7 @@ impl<'de, M: Portable> Deserialize<'de> for Wire<M> {
         deserializer.deserialize_bytes(BytesVisitor).and_then(|bytes| {
             M::read(&bytes)
                 .map(Self::new)
-                .map_err(|error| de::Error::custom(format!("not the message: {error}")))
+                .map_err(|error| de::Error::custom(format!("invalid protobuf message: {error}")))
         })
     }
 }

@@ -48,7 +48,7 @@ fn apply_there(state: &mut State, revision: Revision, now: Timestamp, there: &In
             applied
         }
         None if is_full => {
-            let message = format!("Region {region} is not in use, and {REGIONS} others are: no more can be.");
+            let message = format!("Region {region} cannot be used: the limit is {REGIONS} regions.");
             return rejected(ApiError::new(Exception::LimitExceeded, message).into());
         }
         None => {

@@ -34,7 +34,7 @@ pub struct Block {
 
 /// The text is no block of addresses.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no block of addresses: ADDRESS/PREFIX, the address being the first of the block")]
+#[error("{text:?} is not a valid CIDR block: expected ADDRESS/PREFIX with the block's first address")]
 pub struct ParseBlockError {
     text: String,
 }
@@ -205,7 +205,10 @@ impl Addressing {
     pub fn mistake(&self) -> Option<String> {
         let (range, block) = (self.range, self.block_prefix);
         (block < range.prefix || block > 30 || range.prefix == 0).then(|| {
-            format!("blocks of /{block} cannot be taken from {range}: their prefix is from the range's to 30")
+            format!(
+                "cannot allocate /{block} blocks from {range}: the block prefix must be between the range's \
+                 prefix and 30"
+            )
         })
     }
 }

@@ -122,7 +122,8 @@ fn id(given: &str, view: &State, admission: &mut Admission) -> Result<String, Ap
 
 fn checked_text<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.chars().count() > TEXT_LENGTH || text.chars().any(char::is_control) {
-        let text = format!("The {what} of a security group has at most {TEXT_LENGTH} printable characters.");
+        let text =
+            format!("The {what} of a security group can have at most {TEXT_LENGTH} printable characters.");
         return Err(ApiError::invalid(text));
     }
     Ok(text)
@@ -142,7 +143,7 @@ fn authorize(
         rules.push(rule);
     }
     if rules.len() > RULES_PER_GROUP {
-        let text = format!("A security group has at most {RULES_PER_GROUP} rules in a direction.");
+        let text = format!("A security group can have at most {RULES_PER_GROUP} rules in each direction.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     Ok(())
@@ -162,16 +163,16 @@ fn revoke(rules: &mut Vec<Rule>, given: &[agent::SecurityGroupRule], view: &Stat
 
 fn rule(message: &agent::SecurityGroupRule, view: &State) -> Result<Rule, ApiError> {
     let protocol = Protocol::parse(&message.protocol).ok_or_else(|| {
-        ApiError::invalid(format!("Invalid protocol {:?}: tcp, udp, icmp or -1.", message.protocol))
+        ApiError::invalid(format!("Invalid protocol {:?}: use tcp, udp, icmp or -1.", message.protocol))
     })?;
     let peer = match (message.cidr.as_str(), message.group_id.as_str()) {
-        ("", "") => return Err(ApiError::invalid("A rule needs addresses or a security group.")),
+        ("", "") => return Err(ApiError::invalid("A rule needs a CIDR block or a security group.")),
         (cidr, "") => {
             let peer = cidr.parse().map(Peer::Addresses).ok().or_else(|| cidr.parse().map(Peer::Ipv6).ok());
             peer.ok_or_else(|| ApiError::invalid(format!("CIDR block {cidr} is malformed")))?
         }
         ("", group) => Peer::Group(known(group, view)?.id.clone()),
-        _ => return Err(ApiError::invalid("A rule has addresses or a security group, not both.")),
+        _ => return Err(ApiError::invalid("A rule can have a CIDR block or a security group, not both.")),
     };
     let description = checked_text("rule", &message.description)?.to_owned();
     Ok(Rule { protocol, ports: ports(protocol, message)?, peer, description })

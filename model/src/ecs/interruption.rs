@@ -43,7 +43,7 @@ pub struct Hours {
 
 /// Why a text is no [`Hours`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the hours are two different times of the day in UTC, such as 20:00-06:00")]
+#[error("the hours must be two different times of day in UTC, such as 20:00-06:00")]
 pub struct NoHours;
 
 /// Whether a task has to leave: its instance is interrupted, and it is of those that this is about.

@@ -292,8 +292,11 @@ impl Allowed {
     /// Whether it may be this; else what it may be beside its default.
     fn check(&self, value: &str) -> Result<(), String> {
         let (is_allowed, expected) = match self {
-            Nothing => (false, ", and another value is not supported yet".to_owned()),
-            Flag => (["true", "false"].contains(&value), " or the other of 'true' and 'false'".to_owned()),
+            Nothing => (false, "; other values are not supported yet".to_owned()),
+            Flag => (
+                ["true", "false"].contains(&value),
+                ", or another boolean ('true' and 'false' are valid)".to_owned(),
+            ),
             OneOf(values) => (values.contains(&value), format!(", or one of {}", values.join(", "))),
             Number(from, to) => {
                 let number = value.parse::<u32>().ok().filter(|number| number.to_string() == value);
@@ -325,7 +328,7 @@ fn check_group(group: Attributes<'_>) -> Result<(), ApiError> {
     }
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if cookie.starts_with(OWN_COOKIES) || !cookie.bytes().all(is_token) {
-        return refuse("The name of a cookie must be one of HTTP, and not begin with AWSALB");
+        return refuse("The cookie name must be a valid HTTP cookie name and must not begin with AWSALB");
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub fn create_balancer(
     let name = checked_name("load balancer", request.name())?;
     let is = |given: &str, expected: &[&str]| given.is_empty() || expected.contains(&given);
     if !is(request.r#type(), &["application", "network"]) {
-        return Err(unsupported("A load balancer of another type than application and network"));
+        return Err(unsupported("A load balancer type other than application and network"));
     }
     if !is(request.scheme(), &["internet-facing", "internal"]) {
         let text = format!("Scheme '{}' must be internet-facing or internal", request.scheme());
@@ -101,8 +101,8 @@ fn address(scheme: &str, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, 
     }
     let free = pool.choose(audience, view.elb());
     free.map(Some).ok_or_else(|| {
-        let text = "All addresses for load balancers are taken: delete one of them, or give controllers more with \
-                    --traffic-addresses";
+        let text = "All virtual IPs for load balancers are in use: delete a load balancer, or add addresses with \
+             --traffic-addresses on the controllers";
         ApiError::new(Exception::InvalidConfigurationRequest, text)
     })
 }
@@ -144,7 +144,7 @@ fn check_address_type(given: &str) -> Result<(), ApiError> {
     if ["", "ipv4"].contains(&given) {
         return Ok(());
     }
-    Err(unsupported("A load balancer with another address type than ipv4"))
+    Err(unsupported("A load balancer address type other than ipv4"))
 }
 
 /// DescribeLoadBalancers. Whoever asks for one that is not there gets none.
@@ -219,8 +219,8 @@ fn check_access_log(balancer: &LoadBalancer, view: &State) -> Result<(), ApiErro
         ));
     }
     let text = format!(
-        "Access Denied for bucket: {name}. Access logs are kept in the log group of this name, and there is none: make it first, \
-         as with `aws logs create-log-group --log-group-name {name}`"
+        "Access Denied for bucket: {name}. Access logs are stored in the log group with this name, which \
+         does not exist: create it with `aws logs create-log-group --log-group-name {name}`"
     );
     Err(ApiError::new(refused, text))
 }
@@ -325,7 +325,8 @@ fn checked_name<'a>(what: &str, name: &'a str) -> Result<&'a str, ApiError> {
         return Ok(name);
     }
     Err(ApiError::invalid(format!(
-        "The {what} name '{name}' must have 1 to {NAME_LENGTH} letters, digits and hyphens, none of these at its ends, and not begin with 'internal-'"
+        "The {what} name '{name}' must have 1 to {NAME_LENGTH} letters, digits and hyphens, must not begin \
+         or end with a hyphen, and must not begin with 'internal-'"
     )))
 }
 

@@ -42,7 +42,7 @@ pub fn drain(
     let (ids, failures) = find(&request.container_instances, cluster, view)?;
     let after = request.deadline_seconds.map(|seconds| Duration::from_secs(seconds.into()));
     if request.stop_standalone && after.is_none() {
-        return Err(ApiError::invalid("stopStandalone needs deadlineSeconds: it says what happens then."));
+        return Err(ApiError::invalid("stopStandalone requires deadlineSeconds."));
     }
     let command = SetInstanceStatus {
         deadline: after.map(|after| admission.now.plus(after)),

@@ -115,7 +115,7 @@ pub fn create(
         return Err(ApiError::new(Exception::ResourceExists, text));
     }
     if view.secrets().count() >= SECRETS {
-        let text = format!("{SECRETS} secrets exist, which is the most.");
+        let text = format!("The limit of {SECRETS} secrets is reached.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let version = version(sealed, token, &[], admission);
@@ -146,7 +146,7 @@ pub fn put(
         return Err(ApiError::invalid("You must provide either SecretString or SecretBinary."));
     }
     if request.version_stages.len() > STAGES {
-        return Err(ApiError::invalid(format!("A version has at most {STAGES} stages.")));
+        return Err(ApiError::invalid(format!("A version can have at most {STAGES} staging labels.")));
     }
     let token = request.client_request_token.as_deref();
     if let Some(id) = repeated(secret, token, sealed, view)? {
@@ -387,7 +387,7 @@ fn check_type(kind: &str) -> Result<(), ApiError> {
     if kind.is_empty() {
         return Ok(());
     }
-    let text = "Secrets that a third party manages are not supported: leave out Type.";
+    let text = "Secrets managed by a third party are not supported: omit Type.";
     Err(ApiError::invalid(text))
 }
 
@@ -401,7 +401,7 @@ fn check_value(string: Option<&str>, binary: Option<&str>) -> Result<(), ApiErro
     let bytes = |encoded: &str| encoded.trim_end_matches('=').len() * 3 / 4;
     let length = string.map(str::len).or_else(|| binary.map(bytes));
     if length.is_some_and(|length| length > SECRET_BYTES) {
-        let text = format!("A secret value has at most {SECRET_BYTES} bytes.");
+        let text = format!("A secret value can have at most {SECRET_BYTES} bytes.");
         return Err(ApiError::invalid(text));
     }
     Ok(())

@@ -311,7 +311,7 @@ pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Namespace, ApiEr
 pub fn check_vpc(id: &str, view: &State) -> Result<(), ApiError> {
     let own = subnet::id("vpc", &view.scope().region);
     if id.is_empty() {
-        return Err(invalid(format!("Vpc can not be blank. That of this region is {own}.")));
+        return Err(invalid(format!("Vpc can not be blank. The VPC of this region is {own}.")));
     }
     Ok(())
 }
@@ -322,14 +322,14 @@ fn check_name(name: &str, kind: Kind) -> Result<(), ApiError> {
     let is_printable = name.bytes().all(|byte| byte.is_ascii_graphic());
     if name.is_empty() || name.len() > longest || !is_printable || name.starts_with("arn:") {
         return Err(invalid(format!(
-            "The name of a namespace has 1 to {longest} letters, digits and signs: {name:?}."
+            "A namespace name must have 1 to {longest} printable ASCII characters: {name:?}."
         )));
     }
     if kind.has_records() && !is_domain(name) {
-        return Err(invalid(format!("{name} is no name of a domain.")));
+        return Err(invalid(format!("{name} is not a valid domain name.")));
     }
     if kind == Kind::Public && !name.contains('.') {
-        return Err(invalid(format!("A public namespace is below another domain, and {name} is not.")));
+        return Err(invalid(format!("A public namespace must be a subdomain, and {name} is not.")));
     }
     Ok(())
 }
@@ -347,7 +347,7 @@ fn check_description(text: &str) -> Result<(), ApiError> {
     if text.len() <= DESCRIPTION_LENGTH {
         return Ok(());
     }
-    Err(invalid(format!("A description has at most {DESCRIPTION_LENGTH} characters.")))
+    Err(invalid(format!("A description can have at most {DESCRIPTION_LENGTH} characters.")))
 }
 
 fn soa_ttl(properties: Option<&pb::DnsNamespaceProperties>) -> Result<Option<u32>, ApiError> {
@@ -359,7 +359,8 @@ fn soa_ttl(properties: Option<&pb::DnsNamespaceProperties>) -> Result<Option<u32
 /// Seconds for which an answer may be remembered. Source: Cloud Map API, `RecordTTL`.
 fn ttl(of: &str, given: i64) -> Result<u32, ApiError> {
     let allowed = u32::try_from(given).ok().filter(|ttl_s| i32::try_from(*ttl_s).is_ok());
-    allowed.ok_or_else(|| invalid(format!("The TTL of {of} is between 0 and {}, not {given}.", i32::MAX)))
+    allowed
+        .ok_or_else(|| invalid(format!("The TTL of {of} must be between 0 and {}, not {given}.", i32::MAX)))
 }
 
 fn summary(namespace: &Namespace, view: &State) -> pb::NamespaceSummary {
@@ -423,7 +424,7 @@ fn id_of<'a>(kind: &str, reference: &'a str) -> Result<&'a str, ApiError> {
     if reference.is_empty() {
         return Err(invalid("An ID can not be blank."));
     }
-    resource_part(kind, reference).map_err(|_| invalid(format!("{reference} is no ARN of a {kind}.")))
+    resource_part(kind, reference).map_err(|_| invalid(format!("{reference} is not the ARN of a {kind}.")))
 }
 
 fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
@@ -448,7 +449,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 }
 
 fn too_many(what: &str, limit: usize) -> ApiError {
-    let text = format!("There are {limit} {what} already, which is the limit.");
+    let text = format!("The limit of {limit} {what} is reached.");
     ApiError::new(Exception::DiscoveryLimitExceeded, text)
 }
 

@@ -61,7 +61,7 @@ impl Steady {
             let behind_seconds = (time - clock) / 1_000;
             warn!(
                 behind_seconds,
-                "this host's clock is behind what was written with it: time goes on from there"
+                "this host's clock is behind its last recorded time; continuing from the recorded time"
             );
         }
         time

@@ -14,7 +14,7 @@ pub enum ParseError {
         example: &'static str,
     },
     /// It is zero, which would mean never, at once or unlimited, depending on whom you ask.
-    #[error("{text:?} is zero: a {what} must be above zero")]
+    #[error("{text:?} is zero: a {what} must be greater than zero")]
     Zero {
         /// What was written.
         text: String,
@@ -22,7 +22,7 @@ pub enum ParseError {
         what: &'static str,
     },
     /// It is larger than can be counted.
-    #[error("{text:?} is too large a {what}")]
+    #[error("{text:?} is too large for a {what}")]
     TooLarge {
         /// What was written.
         text: String,

@@ -33,7 +33,7 @@ pub enum Error {
     #[error("cannot serve TLS")]
     Tls(#[source] tls::Error),
     /// The listener does not know its address.
-    #[error("cannot tell which address is served")]
+    #[error("cannot read the listening address")]
     LocalAddress(#[source] io::Error),
 }
 

@@ -219,9 +219,9 @@ impl<K: Key> Driver<K> {
                 %key,
                 reason,
                 rounds = self.row.restless_after,
-                "a key does not come to rest; its rounds are spaced from now on"
+                "a key is not converging; rate-limiting its reconciliation"
             ),
-            Rest::Found => info!(reconciler, %key, reason, "a restless key has come to rest"),
+            Rest::Found => info!(reconciler, %key, reason, "a rate-limited key has converged"),
             Rest::Ordinary | Rest::Restless => {
                 debug!(reconciler, %key, reason, commands = outcome.commands, "round ended");
             }

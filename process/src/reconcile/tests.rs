@@ -214,7 +214,7 @@ async fn a_restless_key_is_warned_of_once_and_spaced() {
     pass(5_000).await;
     assert_eq!(diary.take(), [(3_510, "a")]);
     assert_eq!(handle.status().borrow().restless_count, 0);
-    assert!(logged.contains("has come to rest"));
+    assert!(logged.contains("has converged"));
     shutdown.drain(PATIENCE).await.unwrap();
 }
 

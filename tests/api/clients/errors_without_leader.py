@@ -15,7 +15,7 @@ SETTINGS = botocore.config.Config(
 ecs = session().client("ecs", config=SETTINGS)
 MODEL = ecs.meta.service_model
 METHODS = {operation: method for method, operation in ecs.meta.method_to_api_mapping.items()}
-TEXT = re.compile(r"The request cannot be carried out right now: .*\. Try again\.")
+TEXT = re.compile(r"The service is temporarily unavailable: .*\. Try again\.")
 
 
 def told(operation):

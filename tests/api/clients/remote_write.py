@@ -81,7 +81,7 @@ for sent, headers, status, words in [
     (body, {}, 400, "Missing Authentication Token"),
     (body, user(keys.access_key, "wrong"), 400, "invalid"),
     (body, user("nobody", "wrong"), 400, "invalid"),
-    (b"\xff\xff\xff\xff\x0f", right, 400, "larger than"),
+    (b"\xff\xff\xff\xff\x0f", right, 400, "decompressed size exceeds"),
     (b"nonsense", right, 400, "can"),
     (packed(series({"job": "x"}, 1.0)), right, 400, "MetricName"),
     (body, {**right, "Content-Type": "application/x-protobuf;proto=io.prometheus.write.v2.Request"}, 415, "2.0"),

@@ -77,7 +77,7 @@ class Person(Browser):
     def start(self):
         """To the first page, from wherever this is."""
         self.go("Berth")
-        self.see("things need a look")
+        self.see("problems need attention")
 
     def check(self, page):
         self.script(self.axe + "; 0")
@@ -108,10 +108,10 @@ def ask(person):
     person.tab_to("Find in the log")
     # Only tasks that are gone said this.
     person.type('the first "version"')
-    person.see("No line has that in it.")
-    person.tab_to("Search all that was kept")
+    person.see("No matching lines.")
+    person.tab_to("Search stored logs")
     person.press("Enter")
-    person.see('2 kept lines have “the first "version"” in them')
+    person.see('2 stored lines contain “the first "version"”')
     person.check("logs")
     # 7: More copies.
     person.start()
@@ -129,7 +129,7 @@ def ask(person):
     # 6: Back to the last good version.
     person.go("Roll back web")
     person.press("Enter")
-    person.see("new tasks run, begun")
+    person.see("new tasks running, started")
     person.see("scale up")
     person.until("the version before runs", f"({version} ?? '{bad}') !== '{bad}' && !document.querySelector('.progress')", 90)
     # 10: A shell.
@@ -143,7 +143,7 @@ def ask(person):
     # 9: Which host is full, and what runs there?
     person.start()
     person.go("Instances")
-    person.see("Bars show what is reserved")
+    person.see("Bars show reservations")
     host = person.until("an instance", "document.querySelector('.turn')?.ariaLabel")
     person.go(host)
     person.until("its tasks", "document.querySelector('[aria-label=\"Tasks on this instance\"]')?.textContent.includes('web')")
@@ -185,8 +185,8 @@ def main():
     forward(int(link.split("/")[2].split(":")[1]), controllers)
     with Person(axe) as person:
         person.open(link)
-        person.see("It is loaded again")
-        person.see("things need a look")
+        person.see("failed to load. Reloading")
+        person.see("problems need attention")
         assert "login" not in person.script("location.href"), "the link is left in the address"
         ask(person)
         keep_out(person, link.split("/")[2])

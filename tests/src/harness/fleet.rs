@@ -38,12 +38,12 @@ pub use named::{Asked, Asking, asked};
 pub use shifted::Pair;
 
 /// Two busy cores may keep a controller silent for a while, and at the end of a test they go one after another.
-const BACKGROUND: [&str; 1] = ["a controller does not answer"];
+const BACKGROUND: [&str; 1] = ["a controller is unreachable"];
 
 /// Warnings that follow when a process or a host goes away and comes back.
 const DISTURBANCE: [&str; 2] = [
     // On a busy machine it may take seconds until another one leads.
-    "no leader hears this controller",
+    "cannot reach the leader; disconnecting agents",
     // All that was cancelled while a peer was cut off reaches it at once: when that is too much it begins a new
     // connection.
     "remotely-reset pending-accept streams reached limit",

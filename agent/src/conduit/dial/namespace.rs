@@ -19,7 +19,7 @@ pub(super) async fn connect(pid: u32, address: SocketAddr) -> io::Result<TcpStre
         // Nobody waits for it any more, or it is told.
         let _ = tell.send(within(pid, address));
     })?;
-    let stream = told.await.map_err(|_| io::Error::other("the thread that connects ended"))??;
+    let stream = told.await.map_err(|_| io::Error::other("the connection thread exited"))??;
     stream.set_nonblocking(true)?;
     TcpStream::from_std(stream)
 }

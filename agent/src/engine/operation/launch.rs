@@ -25,11 +25,11 @@ use crate::task::hooks::{resources, secrets};
 use crate::task_files::TaskFiles;
 
 /// Why containers do not start that want secrets as files, or route logs.
-const NO_FILES: &str = "ResourceInitializationError: this instance has no file system in memory, or no container engine of \
-                        its own, so that it cannot give containers files";
+const NO_FILES: &str = "\
+    ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
+     container engine is remote";
 /// Why nothing starts while what happens could not be written down.
-const NO_ROOM: &str =
-    "ResourceInitializationError: the disk with the records of this instance's agent is full";
+const NO_ROOM: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// One launch, from whichever of its operations on.
@@ -198,7 +198,7 @@ impl Subject {
             return Ok(None);
         }
         let Some(network) = self.operator.network() else {
-            return Err(told("this instance gives tasks no addresses of their own".to_owned()));
+            return Err(told("task networking (awsvpc) is unavailable on this instance".to_owned()));
         };
         let attached = self.operator.within(&NETWORK, || async { Ok(network.attach(desired).await) }).await?;
         let attached = attached.map_err(told)?;
@@ -297,7 +297,11 @@ impl Subject {
         match self.operator.patiently(|| runtime.inspect(runtime_id)).await {
             Ok(found) => found.map(|found| found.network_bindings).unwrap_or_default(),
             Err(error) => {
-                tracing::warn!(parent: &self.span, error = %error, "CannotInspectContainerError: its ports are not known");
+                tracing::warn!(
+                    parent: &self.span,
+                    error = %error,
+                    "CannotInspectContainerError: cannot read the container's port bindings"
+                );
                 Vec::new()
             }
         }

@@ -9,8 +9,8 @@ use super::host::{Host, after, container, task};
 async fn what_cannot_be_launched_fails_with_the_text_of_ecs() {
     let rows = [
         ("sim/pull-fail", "CannotPullContainerError: pull access denied for sim/pull-fail"),
-        ("sim/create-fail", "CannotCreateContainerError: the script says so"),
-        ("sim/start-fail", "CannotStartContainerError: the script says so"),
+        ("sim/create-fail", "CannotCreateContainerError: scripted failure"),
+        ("sim/start-fail", "CannotStartContainerError: scripted failure"),
     ];
     let host = Host::new();
     let mut agent = host.start().await;
@@ -34,7 +34,7 @@ async fn a_container_that_crashes_is_reported_with_what_it_wrote_last() {
     agent.want([task("bad", vec![container("web", "sim/exit:3")])]).await;
     let stopped = agent.until_status("bad", "STOPPED").await;
     let [line] = stopped.containers[0].last_log_lines.as_slice() else { panic!("{stopped:?}") };
-    assert!(line.ends_with("is simulated and says nothing"), "{line}");
+    assert!(line.ends_with("is simulated and has no output"), "{line}");
     agent.want([task("good", vec![container("web", "sim/exit:0")])]).await;
     let stopped = agent.until_status("good", "STOPPED").await;
     assert!(stopped.containers[0].last_log_lines.is_empty(), "{stopped:?}");

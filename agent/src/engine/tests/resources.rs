@@ -54,7 +54,7 @@ async fn a_task_for_which_there_is_never_room_fails() {
     let stopped = agent.until_status("second", "STOPPED").await;
     assert_eq!(begun.elapsed().as_secs(), 300);
     assert_eq!(stopped.stop_code(), TaskStopCode::TaskFailedToStart);
-    let reason = "Task failed to start: the instance has no room for it (cpu 512 needed, 0 free)";
+    let reason = "Task failed to start: the instance has insufficient resources (cpu 512 needed, 0 free)";
     assert_eq!(stopped.stopped_reason, reason);
 }
 
@@ -127,7 +127,7 @@ async fn a_container_that_never_gets_its_ports_fails() {
     let mut agent = host.start().await;
     agent.want([task("t", vec![with_range("sim/ports-taken:1000")])]).await;
     let stopped = agent.until_status("t", "STOPPED").await;
-    assert_eq!(stopped.stopped_reason, "CannotStartContainerError: the script says so");
+    assert_eq!(stopped.stopped_reason, "CannotStartContainerError: scripted failure");
 }
 
 #[tokio::test(start_paused = true)]

@@ -55,7 +55,7 @@ fn what_is_wrong_with_an_impairment_is_said_in_the_words_of_ecs() {
         assert_eq!(refusal(PACKET_LOSS, &body), format!("invalid value {percent} for parameter LossPercent"));
     }
     let many = vec!["10.0.0.1"; FAULT_SOURCES + 1];
-    assert!(latency(&format!(r#","Sources":{}"#, serde_json::json!(many))).contains("are the most"));
+    assert!(latency(&format!(r#","Sources":{}"#, serde_json::json!(many))).contains("; the limit is"));
 }
 
 #[test]

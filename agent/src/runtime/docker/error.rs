@@ -15,8 +15,8 @@ pub(super) fn explain(error: Docker) -> Error {
         }
         Docker::DockerResponseServerError { message, .. } => Error::Refused(from_daemon(&message)),
         Docker::DockerStreamError { error } => Error::Refused(from_daemon(&error)),
-        Docker::RequestTimeoutError => Error::Unavailable("it did not answer in time".to_owned()),
-        Docker::SocketNotFoundError(path) => Error::Unavailable(format!("there is no socket {path}")),
+        Docker::RequestTimeoutError => Error::Unavailable("the request timed out".to_owned()),
+        Docker::SocketNotFoundError(path) => Error::Unavailable(format!("the socket {path} does not exist")),
         Docker::IOError { err } => Error::Unavailable(err.to_string()),
         Docker::HyperResponseError { err } => Error::Unavailable(err.to_string()),
         Docker::HyperLegacyError { err } => Error::Unavailable(err.to_string()),

@@ -80,7 +80,7 @@ impl Reader {
         let options = EventsOptions { since: Some(since), until: None, filters: Some(filters) };
         self.stream = Some(client.events(Some(options)).boxed());
         if !self.is_connected {
-            tracing::info!("the container runtime answers");
+            tracing::info!("connected to the container runtime");
         }
         self.is_connected = true;
         Ok(())
@@ -88,7 +88,10 @@ impl Reader {
 
     fn say(&mut self, error: &Error) {
         if self.is_connected {
-            tracing::warn!(error = %error, "lost the container runtime; containers may keep running without it");
+            tracing::warn!(
+                error = %error,
+                "lost the connection to the container runtime; containers may still be running"
+            );
         }
         self.is_connected = false;
     }

@@ -41,7 +41,9 @@ pub(super) async fn start(
             });
             Ok(ExecStreams { id, output: output.boxed(), input })
         }
-        StartExecResults::Detached => Err(Error::Refused("the command runs without its streams".to_owned())),
+        StartExecResults::Detached => {
+            Err(Error::Refused("cannot attach to the command's streams".to_owned()))
+        }
     }
 }
 

@@ -97,7 +97,8 @@ impl Groups {
                 if !std::mem::replace(&mut self.state.lock().is_told, true) {
                     tracing::info!(
                         error,
-                        "the limits of a task are those of each of its containers on this host"
+                        "task-level cgroups are unavailable on this host; task limits apply to each \
+                         container separately"
                     );
                 }
                 Ok(None)
@@ -173,7 +174,7 @@ impl Groups {
     /// Where groups are now, if they can be made from here.
     async fn look(&self, about: &SystemInfo, socket: Option<&Path>) -> Result<Place, String> {
         let place = place(about, self.parent.as_deref())?;
-        see_same_groups(socket.ok_or("Docker runs elsewhere")?).await?;
+        see_same_groups(socket.ok_or("Docker runs on another host")?).await?;
         self.state.lock().place = Some(place.clone());
         Ok(place)
     }
@@ -181,9 +182,7 @@ impl Groups {
     fn name(&self, task_id: &str) -> Result<String, String> {
         let is_plain = task_id.bytes().all(|one| one.is_ascii_alphanumeric());
         let name = format!("{PREFIX}_{}_{task_id}", self.instance_id);
-        is_plain
-            .then_some(name)
-            .ok_or_else(|| format!("the id of task {task_id} cannot name a control group"))
+        is_plain.then_some(name).ok_or_else(|| format!("the task id {task_id} is not a valid cgroup name"))
     }
 }
 
@@ -226,7 +225,7 @@ impl Place {
 fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
     let options = about.security_options.iter().flatten();
     if options.into_iter().any(|option| option.contains("name=rootless")) {
-        return Err("the control groups of a Docker without root are its user's".to_owned());
+        return Err("rootless Docker's cgroups belong to its user".to_owned());
     }
     let version = match about.cgroup_version {
         Some(SystemInfoCgroupVersionEnum::_2) => Version::Two,
@@ -238,7 +237,7 @@ fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
             Parent::Folder(format!("/{}", parent.unwrap_or("docker").trim_matches('/')))
         }
         Some(Driver::SYSTEMD) => Parent::Slice(parent.unwrap_or("system.slice").to_owned()),
-        _ => return Err("this Docker has no control groups".to_owned()),
+        _ => return Err("Docker has no cgroup driver".to_owned()),
     };
     Ok(Place { version, parent })
 }
@@ -246,15 +245,15 @@ fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
 /// Whether a path means the same group here as it does to Docker. An agent in a container, or one whose Docker is, may see a
 /// part of them only, and would limit nothing.
 async fn see_same_groups(socket: &Path) -> Result<(), String> {
-    let told = |error: std::io::Error| format!("see which control groups Docker has: {error}");
+    let told = |error: std::io::Error| format!("read Docker's cgroup driver: {error}");
     let stream = tokio::net::UnixStream::connect(socket).await.map_err(told)?;
     let peer = stream.peer_cred().map_err(told)?.pid().filter(|pid| *pid > 0);
-    let peer = peer.ok_or("Docker runs in a container, or this agent does")?;
+    let peer = peer.ok_or("Docker or this agent runs in a container")?;
     let seen_by = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/cgroup"));
     if seen_by("self").map_err(told)? == seen_by(&peer.to_string()).map_err(told)? {
         return Ok(());
     }
-    Err("Docker sees other control groups than this agent".to_owned())
+    Err("Docker and this agent see different cgroup hierarchies".to_owned())
 }
 
 async fn blocking<T: Send + 'static>(

@@ -35,7 +35,7 @@ fn read(path: &Path, registry: &str) -> Option<DockerCredentials> {
         Err(CredentialRetrievalError::NoCredentialConfigured) => return None,
         // What it printed may be a secret.
         Err(CredentialRetrievalError::HelperFailure { helper, stderr, .. }) => {
-            tracing::warn!(registry, helper, error = stderr.trim(), "a credential helper of Docker failed");
+            tracing::warn!(registry, helper, error = stderr.trim(), "a Docker credential helper failed");
             return None;
         }
         Err(error) => {

@@ -22,7 +22,7 @@ pub(super) async fn create(client: &Client, volume: &Volume) -> Result<(), Error
             Ok(found) => {
                 let (name, theirs) = (&volume.name, &found.driver);
                 Err(Error::Refused(format!(
-                    "the volume {name} of this host has driver {theirs}, not {driver}"
+                    "the volume {name} on this host has driver {theirs}, not {driver}"
                 )))
             }
             Err(Error::NotFound(_)) => {

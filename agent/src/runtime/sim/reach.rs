@@ -42,5 +42,5 @@ impl Reach for Sim {
 }
 
 fn nothing(id: &str) -> Error {
-    Error::Refused(format!("container {id} is simulated: no command runs in it, and it has no files"))
+    Error::Refused(format!("container {id} is simulated: it cannot run commands and has no files"))
 }

@@ -186,11 +186,11 @@ impl State {
             let refused = self.refused.entry(name).or_default();
             if *refused < script.ports_taken {
                 *refused += 1;
-                return Err(Error::PortTaken("the script says so".to_owned()));
+                return Err(Error::PortTaken("scripted failure".to_owned()));
             }
         }
         if script.start_fails {
-            return Err(Error::Refused("the script says so".to_owned()));
+            return Err(Error::Refused("scripted failure".to_owned()));
         }
         let Some(container) = self.containers.get_mut(runtime_id) else { return Ok(()) };
         if container.status == Status::Running {

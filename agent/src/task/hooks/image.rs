@@ -162,9 +162,9 @@ impl Images {
                 continue;
             }
             match self.ensure(reference, None).await {
-                Ok(_) => tracing::info!(image = reference, "fetched an image ahead of its tasks"),
+                Ok(_) => tracing::info!(image = reference, "prefetched an image"),
                 Err(error) => {
-                    tracing::info!(image = reference, error = %error, "cannot fetch an image ahead")
+                    tracing::info!(image = reference, error = %error, "cannot prefetch an image")
                 }
             }
         }
@@ -251,7 +251,7 @@ impl Images {
         let Some(cached) = cached.filter(|_| self.behavior != PullBehavior::Always) else {
             return Err(failure);
         };
-        tracing::info!(image = reference, error = %failure, "cannot pull; using the image that the host has");
+        tracing::info!(image = reference, error = %failure, "cannot pull the image; using the cached one");
         let mut state = self.state.lock();
         state.failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
         if state.failures.len() < limits::REMEMBERED_PULLS {

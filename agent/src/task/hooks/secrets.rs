@@ -46,7 +46,7 @@ pub(crate) async fn fetch(
         None => {
             let seconds = SECRETS_TIMEOUT.as_secs();
             let text = "ResourceInitializationError: unable to pull secrets or registry auth";
-            Err(format!("{text}: no controller could tell them within {seconds} seconds"))
+            Err(format!("{text}: no controller returned them within {seconds} seconds"))
         }
     }
 }

@@ -155,7 +155,7 @@ impl HandshakeResponse {
     /// What the client could not do.
     pub(super) fn failure(&self) -> Option<&str> {
         let failed = self.processed_client_actions.iter().find(|action| action.action_status != DONE)?;
-        Some(failed.error.as_deref().filter(|error| !error.is_empty()).unwrap_or("it gives no reason"))
+        Some(failed.error.as_deref().filter(|error| !error.is_empty()).unwrap_or("no reason given"))
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) enum Frame {
 
 /// The bytes are none that the plugin sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the client does not send its connections in frames: a session-manager-plugin of 1.2 or newer does")]
+#[error("the client does not support multiplexing: use session-manager-plugin 1.2 or newer")]
 pub(super) struct NotFrames;
 
 /// What has arrived, and is not read as frames yet.

@@ -65,11 +65,11 @@ pub(super) struct Message {
 /// Why bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
-    #[error("a message has a header of {HEADER_BYTES} bytes")]
+    #[error("the message header must be {HEADER_BYTES} bytes")]
     Header,
-    #[error("a message is as long as its header says")]
+    #[error("the message length does not match its header")]
     Length,
-    #[error("the digest of a message is that of its payload")]
+    #[error("the message digest does not match its payload")]
     Digest,
 }
 

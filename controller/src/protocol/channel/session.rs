@@ -239,7 +239,7 @@ impl Running {
         if let Stage::Handshake(since) = &self.stage
             && now >= *since + PATIENCE
         {
-            self.end("The client did not answer the handshake.");
+            self.end("The client did not respond to the handshake.");
         }
         true
     }
@@ -255,7 +255,7 @@ impl Running {
             Ok(message) => self.receive(message).await,
             // It is not acknowledged, so it comes again.
             Err(error) => {
-                debug!(session = self.session.held.id, %error, "a message on a data channel cannot be read")
+                debug!(session = self.session.held.id, %error, "invalid message on a data channel")
             }
         }
     }
@@ -340,7 +340,7 @@ impl Running {
         let response = serde_json::from_slice::<HandshakeResponse>(content);
         let failure = response.as_ref().ok().and_then(HandshakeResponse::failure).map(str::to_owned);
         if let Some(failure) = failure {
-            return self.end(format!("The client cannot be what it is asked to be: {failure}."));
+            return self.end(format!("The client handshake failed: {failure}."));
         }
         self.say(payload::HANDSHAKE_COMPLETE, json(&HandshakeComplete::after(elapsed))).await;
         let Some(open) = self.open.take() else { return };
@@ -357,7 +357,7 @@ impl Running {
             Some(Ok(output)) if output.exit_code.is_some() => self.end(""),
             Some(Ok(output)) => self.printed = output.bytes.into(),
             Some(Err(status)) => self.end(status.message()),
-            None => self.end("The connection to the agent of the task broke."),
+            None => self.end("The connection to the task's agent was lost."),
         }
     }
 

@@ -246,7 +246,7 @@ impl Thread {
 
     fn fail(&mut self, error: &DiskError) {
         let error = chain(error).to_string();
-        error!(error, "cannot write the log; nothing will be acknowledged any more");
+        error!(error, "cannot write the log; no further writes will be acknowledged");
         self.failed = Some(error);
     }
 }

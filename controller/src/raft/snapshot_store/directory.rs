@@ -40,7 +40,7 @@ impl Directory {
         let path = data_dir.join(DIR);
         fs::create_dir_all(&path)
             .and_then(|()| sync_dir(data_dir))
-            .map_err(SnapshotError::io("make room for"))?;
+            .map_err(SnapshotError::io("create the directory for"))?;
         remove_temporaries(&path).map_err(SnapshotError::io("clean up after"))?;
         let mut newest = None;
         for file in newest_first(&path).map_err(SnapshotError::io("look for"))? {
@@ -51,7 +51,7 @@ impl Directory {
                 }
                 Err(error) => {
                     let error = berth_process::telemetry::chain(&error);
-                    warn!(path = %file.display(), %error, "passing over a snapshot that cannot be read");
+                    warn!(path = %file.display(), %error, "skipping an unreadable snapshot");
                 }
             }
         }

@@ -18,7 +18,7 @@ use super::super::SnapshotMeta;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// They do not begin like one.
-    #[error("it does not begin like a snapshot")]
+    #[error("it has no snapshot header")]
     Foreign,
     /// They were written by a newer build.
     #[error("it has layout version {found}, this build reads {VERSION}")]
@@ -27,10 +27,10 @@ pub enum FormatError {
         found: u32,
     },
     /// They are not what was written.
-    #[error("it is torn or damaged: the checksum differs")]
+    #[error("it is truncated or damaged: checksum mismatch")]
     Checksum,
     /// They are what was written, and do not say what they should.
-    #[error("its description cannot be read")]
+    #[error("its metadata cannot be read")]
     Description,
 }
 

@@ -12,8 +12,8 @@ use crate::feed::Event;
 use crate::proposer::ProposeError;
 use crate::raft::consensus::ReadError;
 
-const GONE: &str = "a controller does not answer";
-const BACK: &str = "a controller answers again";
+const GONE: &str = "a controller is unreachable";
+const BACK: &str = "a controller is reachable again";
 
 #[tokio::test]
 async fn a_write_through_any_controller_is_read_through_any_other() {

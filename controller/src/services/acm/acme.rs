@@ -210,7 +210,7 @@ impl Issuing {
             }
         };
         if timeout(SPREAD, knowing).await.is_err() {
-            tracing::info!(certificate = at.1, "not all proxies know how to prove whose a host is");
+            tracing::info!(certificate = at.1, "not all proxies have received the ACME challenge");
         }
         Ok(())
     }

@@ -41,7 +41,8 @@ pub(crate) fn fit(body_pem: String, chain_pem: String, key_pem: String) -> Resul
     let mut certificates = parse("certificate", &body_pem)?;
     let (Some(body), true) = (certificates.pop(), certificates.is_empty()) else {
         return Err(invalid(
-            "The certificate field must contain one certificate. Those above it belong into the certificate chain.",
+            "The certificate field must contain one certificate. Put intermediate certificates in the \
+             certificate chain.",
         ));
     };
     let chain = parse("certificate chain", &chain_pem)?;
@@ -65,11 +66,11 @@ pub(crate) fn fit(body_pem: String, chain_pem: String, key_pem: String) -> Resul
 
 fn text(what: &str, given: &str, most: usize) -> Result<String, ApiError> {
     if given.len() > most * 4 / 3 + 4 {
-        return Err(invalid(format!("The {what} has more than {most} bytes.")));
+        return Err(invalid(format!("The {what} exceeds {most} bytes.")));
     }
     let bytes = STANDARD.decode(given).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    text.ok_or_else(|| invalid(format!("The {what} must be the base 64 text of PEM.")))
+    text.ok_or_else(|| invalid(format!("The {what} must be base64-encoded PEM.")))
 }
 
 fn parse(what: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>, ApiError> {
@@ -175,7 +176,7 @@ mod tests {
             (request("", &key), "must contain one certificate"),
             (request(&two, &key), "must contain one certificate"),
             (request(&certificate, "key"), "The private key must be PEM"),
-            (request(&"x".repeat(BODY_BYTES * 2), &key), "more than 32768 bytes"),
+            (request(&"x".repeat(BODY_BYTES * 2), &key), "exceeds 32768 bytes"),
         ];
         for (request, expected) in rows {
             let refusal = read(&request).expect_err(expected).message;

@@ -45,7 +45,9 @@ pub(super) async fn open(
     let mut requests = request.into_inner();
     let first = requests.message().await?.and_then(|first| first.message);
     let Some(Message::Start(start)) = first else {
-        return Err(ApiError::invalid("The first message says what is wanted of which task.").into_status());
+        return Err(
+            ApiError::invalid("The first message must specify the task and the action.").into_status()
+        );
     };
     let slot = shared.load.open_stream()?;
     let (place, open, group) = resolve(shared, region.as_ref(), start.clone()).await?;
@@ -128,29 +130,31 @@ const SESSION_ID_LENGTH: usize = 96;
 
 fn check(start: &pb::ConduitStart) -> Result<(), ApiError> {
     if start.session_id.len() > SESSION_ID_LENGTH {
-        return Err(ApiError::invalid(format!("A sessionId has at most {SESSION_ID_LENGTH} characters.")));
+        return Err(ApiError::invalid(format!(
+            "sessionId must have at most {SESSION_ID_LENGTH} characters."
+        )));
     }
     match start.target.as_ref().and_then(|target| target.target.as_ref()) {
         Some(Target::Command(command)) if command.arguments.is_empty() => {
             Err(ApiError::invalid("Command can not be blank."))
         }
         Some(Target::ReadFiles(files)) if files.path.is_empty() => {
-            Err(ApiError::invalid("The path of what is to be read can not be blank."))
+            Err(ApiError::invalid("The path to read can not be blank."))
         }
         Some(Target::StatFile(file)) if file.path.is_empty() => {
-            Err(ApiError::invalid("The path of what is to be looked at can not be blank."))
+            Err(ApiError::invalid("The path to inspect can not be blank."))
         }
         Some(Target::WriteFiles(files)) if files.path.is_empty() => {
-            Err(ApiError::invalid("The path that is to be written to can not be blank."))
+            Err(ApiError::invalid("The path to write can not be blank."))
         }
         Some(Target::Dial(dial)) if !(1..=65_535).contains(&dial.port) => {
-            Err(ApiError::invalid("A port is a number from 1 to 65535."))
+            Err(ApiError::invalid("The port must be between 1 and 65535."))
         }
         Some(Target::Volume(_)) => {
             Err(ApiError::invalid("Volumes are accessed through the Volumes service."))
         }
         Some(_) => Ok(()),
-        None => Err(ApiError::invalid("The first message says what is wanted of which task.")),
+        None => Err(ApiError::invalid("The first message must specify the task and the action.")),
     }
 }
 

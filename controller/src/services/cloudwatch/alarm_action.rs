@@ -88,19 +88,19 @@ async fn attend(post: Post, is_last: bool, proposer: Proposer, web: Web) -> Key 
         tokio::time::timeout(WEBHOOK_TIMEOUT, web::ask(&web, &post.deed.action, Some(post.body.clone())));
     let failure = match told.await {
         Ok(Ok((status, _))) if status.is_success() => String::new(),
-        Ok(Ok((status, _))) => format!("it answered with {status}"),
+        Ok(Ok((status, _))) => format!("it responded with {status}"),
         Ok(Err(error)) => chain(&error).to_string(),
-        Err(_elapsed) => format!("no answer in {WEBHOOK_TIMEOUT:?}"),
+        Err(_elapsed) => format!("no response in {WEBHOOK_TIMEOUT:?}"),
     };
     if !failure.is_empty() && !is_last {
         let (url, alarm) = (&post.deed.action, &post.deed.alarm);
-        tracing::info!(%url, %alarm, %failure, "a URL was not told of an alarm; trying again");
+        tracing::info!(%url, %alarm, %failure, "cannot deliver an alarm notification; retrying");
         return post.key();
     }
     let key = post.key();
     let note = Command::Cloudwatch(Box::new(Change::NoteAction(Deed { failure, ..post.deed })));
     if let Err(error) = proposer.propose(note.in_region(post.region.as_ref())).await {
-        tracing::info!(%error, "that a URL was told of an alarm was not noted; telling it again");
+        tracing::info!(%error, "cannot record a delivered alarm notification; sending it again");
     }
     key
 }

@@ -56,7 +56,7 @@ pub async fn observe(store: MetricStore, consensus: Consensus, samples: Samples,
             let request = peer::StoreMetricsRequest { points, is_whole: true };
             let left_out = spread(&store, &consensus, request).await;
             if left_out > 0 {
-                warn!(left_out, "there are more metrics than are kept: new ones are left out");
+                warn!(left_out, "metric limit reached; dropping new metrics");
             }
         }
         seen.look(&view, &samples, &reports);

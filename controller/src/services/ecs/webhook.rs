@@ -61,7 +61,7 @@ type Due = (Instant, Option<Value>);
 enum Error {
     #[error(transparent)]
     Web(#[from] web::Error),
-    #[error("no answer in {0:?}")]
+    #[error("no response in {0:?}")]
     Timeout(Duration),
 }
 
@@ -110,7 +110,7 @@ async fn attend(question: &Question, proposer: &Proposer, web: &Web) -> (Duratio
     let answer = match ask(question, web).await {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::info!(url = question.url, error = %chain(&error), "a webhook cannot be asked; trying again");
+            tracing::info!(url = question.url, error = %chain(&error), "cannot call a webhook; retrying");
             return (RETRY, None);
         }
     };
@@ -123,7 +123,7 @@ async fn attend(question: &Question, proposer: &Proposer, web: &Web) -> (Duratio
     match proposer.propose(record.in_region(question.region.as_ref())).await {
         Ok(_) => (CALL_BACK, None),
         Err(error) => {
-            tracing::info!(%error, "the answer of a webhook was not recorded; asking again");
+            tracing::info!(%error, "cannot record a webhook's response; calling it again");
             (RETRY, None)
         }
     }
@@ -175,7 +175,7 @@ async fn ask(question: &Question, web: &Web) -> Result<Answer, Error> {
 
 async fn post(web: &Web, url: &str, body: &Value) -> Result<Answer, Error> {
     let (status, body) = web::ask(web, url, Some(body.to_string())).await?;
-    Ok(if status.is_success() { read(&body) } else { failed(format!("It answered with {status}.")) })
+    Ok(if status.is_success() { read(&body) } else { failed(format!("It responded with {status}.")) })
 }
 
 fn failed(reason: String) -> Answer {
@@ -185,15 +185,15 @@ fn failed(reason: String) -> Answer {
 /// What ECS takes from a Lambda function: `hookStatus`, `callBackDelay` in seconds, and `hookDetails`. Anything else is a failure.
 fn read(body: &[u8]) -> Answer {
     let Ok(answer) = serde_json::from_slice::<Value>(body) else {
-        return failed("Its answer is not JSON.".to_owned());
+        return failed("Its response is not JSON.".to_owned());
     };
     let delay = answer.get("callBackDelay").and_then(Value::as_u64).map_or(CALL_BACK, Duration::from_secs);
     match answer.get("hookStatus").and_then(Value::as_str) {
         Some("SUCCEEDED") => Answer::Over(HookStatus::Succeeded, String::new()),
-        Some("FAILED") => failed("It answered FAILED.".to_owned()),
+        Some("FAILED") => failed("It responded with FAILED.".to_owned()),
         Some("IN_PROGRESS") => Answer::Again(delay, answer.get("hookDetails").cloned()),
         Some(other) => failed(format!("Its hookStatus is {other:?}.")),
-        None => failed("Its answer has no hookStatus.".to_owned()),
+        None => failed("Its response has no hookStatus.".to_owned()),
     }
 }
 
@@ -210,15 +210,15 @@ mod tests {
     fn only_a_clear_answer_is_a_success() {
         let rows = [
             (r#"{"hookStatus":"SUCCEEDED"}"#, Answer::Over(HookStatus::Succeeded, String::new())),
-            (r#"{"hookStatus":"FAILED"}"#, failed("It answered FAILED.".into())),
+            (r#"{"hookStatus":"FAILED"}"#, failed("It responded with FAILED.".into())),
             (r#"{"hookStatus":"IN_PROGRESS"}"#, Answer::Again(Duration::from_secs(30), None)),
             (
                 r#"{"hookStatus":"IN_PROGRESS","callBackDelay":5,"hookDetails":{"step":2}}"#,
                 Answer::Again(Duration::from_secs(5), Some(json!({"step": 2}))),
             ),
             (r#"{"hookStatus":"MAYBE"}"#, failed(r#"Its hookStatus is "MAYBE"."#.into())),
-            ("{}", failed("Its answer has no hookStatus.".into())),
-            ("ok", failed("Its answer is not JSON.".into())),
+            ("{}", failed("Its response has no hookStatus.".into())),
+            ("ok", failed("Its response is not JSON.".into())),
         ];
         for (body, expected) in rows {
             assert_eq!(read(body.as_bytes()), expected, "{body}");
@@ -250,8 +250,8 @@ mod tests {
             () = serve => panic!("the server ended"),
         };
         assert_eq!(good, Answer::Over(HookStatus::Succeeded, String::new()));
-        assert_eq!(bad, failed("It answered FAILED.".into()));
-        assert_eq!(unknown, failed("It answered with 404 Not Found.".into()));
+        assert_eq!(bad, failed("It responded with FAILED.".into()));
+        assert_eq!(unknown, failed("It responded with 404 Not Found.".into()));
     }
 
     #[tokio::test]

@@ -80,7 +80,7 @@ pub(super) fn begin(
         // Cancel-safe: a tick that was not taken is not lost.
         while token.run_until_cancelled(ticks.tick()).await.is_some() {
             if Instant::now() >= end {
-                let text = "The session has been open for three hours. Start another.";
+                let text = "The session reached its limit of three hours. Start a new one.";
                 yield Err(ApiError::new(Exception::SessionTimeout, text).into_status());
                 return;
             }
@@ -113,7 +113,7 @@ impl Session {
                 }
                 Err(error) => {
                     is_complete = false;
-                    tracing::debug!(%error, "a live tail sees nothing now");
+                    tracing::debug!(%error, "a live tail cannot read log events");
                 }
             }
         }

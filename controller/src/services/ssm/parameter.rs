@@ -210,8 +210,9 @@ impl Shared {
     /// Opens a value of the state.
     pub(crate) fn unseal(&self, subject: &str, sealed: &[u8]) -> Result<String, ApiError> {
         self.authenticator.unseal(subject, sealed).ok_or_else(|| {
-            let text =
-                format!("The value of {subject} cannot be read: this controller has another sealing key.");
+            let text = format!(
+                "The value of {subject} cannot be decrypted: this controller has a different sealing key."
+            );
             ApiError::new(Exception::Server, text)
         })
     }

@@ -75,7 +75,10 @@ impl Handlers {
         let request = request.into_inner();
         let bytes: usize = request.events.iter().map(|event| event.message.len() + LOG_EVENT_OVERHEAD).sum();
         if bytes > LOG_BYTES_PER_PUT || request.events.len() > LOG_EVENTS_PER_PUT {
-            return Ok(Some(format!("{bytes} bytes in {} events are too much", request.events.len())));
+            return Ok(Some(format!(
+                "the batch is too large: {bytes} bytes in {} events",
+                request.events.len()
+            )));
         }
         let asked = (&*request.container_instance_id, &*request.task_id);
         let destination = match self.destination(&caller, asked, &request.container).await {

@@ -86,7 +86,7 @@ impl Shared {
         match (member("username"), member("password")) {
             (Some(username), Some(password)) => Ok(Some(pb::RegistryCredentials { username, password })),
             _ => Err(failed(&format!(
-                "unable to retrieve secret from asm: {named} is no JSON document with username and password"
+                "unable to retrieve secret from asm: {named} is not a JSON document with username and password"
             ))),
         }
     }

@@ -78,11 +78,11 @@ impl Reconcilers for Loops {
 #[async_trait]
 impl LogArchive for Output {
     async fn store(&self, _: peer::StoreLogsRequest) -> Result<(), Unavailable> {
-        Err(Unavailable("no logs are kept here".into()))
+        Err(Unavailable("this controller does not store logs".into()))
     }
 
     async fn read(&self, _: peer::ReadLogEventsRequest) -> Result<peer::ReadLogEventsResponse, Unavailable> {
-        Err(Unavailable("no logs are kept here".into()))
+        Err(Unavailable("this controller does not store logs".into()))
     }
 
     async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
@@ -90,7 +90,7 @@ impl LogArchive for Output {
     }
 
     async fn streams(&self, _: u64, _: &str) -> Result<Vec<peer::LogStreamRecord>, Unavailable> {
-        Err(Unavailable("no logs are kept here".into()))
+        Err(Unavailable("this controller does not store logs".into()))
     }
 }
 
@@ -244,7 +244,7 @@ cases!(
             (start(&task, "nobody", &["sh"]), "The container name that you specified doesn't match"),
             (start(&"0".repeat(32), "", &["sh"]), "The referenced task was not found."),
             (start(&task, "", &[]), "Command can not be blank."),
-            (typed(Input::End(true)), "The first message says what is wanted of which task."),
+            (typed(Input::End(true)), "The first message must specify the task and the action."),
             (consenting(start(&task, "", &["sh"])), "The execute command failed because execute command"),
         ];
         for (request, expected) in rows {

@@ -49,23 +49,27 @@ cases!(
         assert_eq!(of(a.to_string()).availability_zone, "zone-a");
         assert_eq!(
             of(a.to_string()).reasons[0].detail,
-            "memberOf attribute:ecs.availability-zone == zone-b does not hold"
+            "memberOf attribute:ecs.availability-zone == zone-b is not satisfied"
         );
         assert_eq!(answer.groups[0].instances, 1);
         let task = controller.run("small").await;
         assert_eq!(controller.view().tasks().count(), 1, "explaining started nothing");
         let answer = explained(&controller, Subject::Task(task.task_arn().to_owned())).await;
-        assert!(answer.summary.contains("has not said anything of it yet"), "{}", answer.summary);
+        assert!(answer.summary.contains("has not reported it yet"), "{}", answer.summary);
         controller.report_status(id_of(&task), TaskStatus::Running);
         let answer = explained(&controller, Subject::Task(task.task_arn().to_owned())).await;
         let told = [
-            "is RUNNING. 2 of 2 instances could take it; chosen by spread:attribute:",
-            "Another like it would go to",
+            "is RUNNING. 2 of 2 instances were eligible; chosen by spread:attribute:",
+            "An identical task would go to",
         ];
         assert!(told.iter().all(|text| answer.summary.contains(text)), "{}", answer.summary);
         controller.serve("web", "small", 2).await;
         let answer = explained(&controller, Subject::Service("web".to_owned())).await;
-        assert!(answer.summary.starts_with("0 of 2 tasks run and 0 are on their way."), "{}", answer.summary);
+        assert!(
+            answer.summary.starts_with("0 of 2 tasks are running and 0 are pending."),
+            "{}",
+            answer.summary
+        );
     }),
     (Explain, Refused, what_is_to_be_explained_has_to_be_there, async |controller| {
         let ask = async |subject| {
@@ -109,7 +113,7 @@ cases!(
         assert_eq!(drain.blockers[0].task_arn, task.task_arn());
         assert_eq!(
             drain.blockers[0].reason,
-            "no service wants it: it runs until it ends or the deadline passes"
+            "it does not belong to a service and runs until it ends or the deadline passes"
         );
     }),
     (
@@ -165,7 +169,7 @@ cases!(
         let request = pb::RebalanceRequest { dry_run: true, ..Default::default() };
         let answer = controller.scheduler().rebalance(request).await.unwrap().into_inner();
         assert_eq!(answer.moves, vec![]);
-        assert_eq!(answer.held_back, ["web: it is not steady"]);
+        assert_eq!(answer.held_back, ["web: it is not in a steady state"]);
     }),
     (Rebalance, Refused, an_unknown_service_cannot_be_rebalanced, async |controller| {
         let request = pb::RebalanceRequest { service: "gone".into(), ..Default::default() };

@@ -77,7 +77,7 @@ cases!(
         let decision = task.placement_decision.unwrap();
         assert_eq!((decision.instances_considered(), decision.instances_fitting()), (1, 1));
         assert_eq!(decision.terms[0].strategy(), "spread:attribute:ecs.availability-zone");
-        assert_eq!(decision.summary(), "1 of 1 instances could take it.");
+        assert_eq!(decision.summary(), "1 of 1 instances were eligible.");
     }),
     (RunTask, Answered, a_queued_task_waits_where_everybody_sees_it, async |controller| {
         controller.define(web_definition()).await;
@@ -93,8 +93,9 @@ cases!(
         let answer = controller.scheduler().explain(request).await.unwrap().into_inner();
         assert_eq!(
             answer.summary,
-            "The task is PROVISIONING and waits for a place: 0 of 1 tasks in the queue come before it, its priority is \
-             3. No instance can take it now: the cluster has no container instances. It is given up in 600 s."
+            "The task is PROVISIONING and is waiting for capacity: 0 of 1 tasks in the queue are ahead of \
+             it, and its priority is 3. No instance can run it now: the cluster has no container \
+             instances. It times out in 600 s."
         );
         assert_eq!(answer.queue.map(|queue| (queue.before, queue.waiting)), Some((0, 1)));
         let answer = controller.tasks().stop_task(stop(task.task_arn())).await.unwrap().into_inner();

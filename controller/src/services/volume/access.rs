@@ -56,7 +56,7 @@ pub(super) fn open(
         let mut errors = Vec::new();
         loop {
             let output = timeout(TIMEOUT, outputs.next()).await.ok().flatten();
-            let output = output.ok_or_else(|| temporary("the agent does not respond"))??;
+            let output = output.ok_or_else(|| temporary("the agent is not responding"))??;
             if !output.error.is_empty() {
                 Err(temporary(&output.error))?;
             }

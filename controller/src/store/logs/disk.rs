@@ -73,7 +73,7 @@ pub(super) const COPIED: &str = "copied-";
 
 /// The archive cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("open the archive of logs in {}", path.display())]
+#[error("open the log archive in {}", path.display())]
 pub struct OpenError {
     path: PathBuf,
     #[source]
@@ -99,7 +99,11 @@ impl Disk {
             }
             // The other controllers have what was in it, and it is filled again.
             let aside = path.with_extension("damaged");
-            tracing::warn!(error = %source, kept = %aside.display(), "the archive of logs is damaged, and begins anew");
+            tracing::warn!(
+                error = %source,
+                kept = %aside.display(),
+                "the log archive is damaged; starting with an empty one"
+            );
             let moved = clear(&aside).and_then(|()| std::fs::rename(&path, &aside));
             moved
                 .map_err(fjall::Error::from)
@@ -217,7 +221,7 @@ impl fmt::Debug for Disk {
 impl Files {
     /// The files, if they are open.
     fn get(&self) -> Result<Arc<Inner>, fjall::Error> {
-        let closed = || fjall::Error::Io(std::io::Error::other("the archive of logs is being opened again"));
+        let closed = || fjall::Error::Io(std::io::Error::other("the log archive is being reopened"));
         self.opened.read().clone().ok_or_else(closed)
     }
 

@@ -49,12 +49,12 @@ pub trait Others: Send + Sync {
 /// Why copying stopped.
 #[derive(Debug, thiserror::Error)]
 enum Stopped {
-    #[error("another controller gives no logs")]
+    #[error("cannot copy logs from another controller")]
     Source(#[source] Unavailable),
     #[error(transparent)]
     Disk(#[from] WriteError),
     /// Who votes has changed.
-    #[error("who votes has changed")]
+    #[error("the set of voters has changed")]
     Changed,
 }
 
@@ -69,7 +69,10 @@ pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
             }
             Err(Stopped::Changed) => {}
             Err(error) => {
-                tracing::info!(error = %berth_process::telemetry::chain(&error), "logs of other controllers are not copied yet");
+                tracing::info!(
+                    error = %berth_process::telemetry::chain(&error),
+                    "logs have not been copied from the other controllers yet"
+                );
                 tokio::time::sleep(PERIOD + backoff.next_delay()).await;
             }
         }
@@ -118,7 +121,7 @@ async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), 
     if is_done(disk, voters) {
         let voters = disk.mark().voters_since;
         disk.order(Change::Mark(Mark { is_whole: true, voters, voters_since: 0 })).await?;
-        tracing::info!(voters, "this controller has all logs");
+        tracing::info!(voters, "this controller has copied all logs");
         return Ok(());
     }
     failure.map_or(Ok(()), Err)

@@ -50,7 +50,7 @@ impl Quorum {
 
     /// This controller's part.
     pub fn disk(&self) -> Result<&Disk, Unavailable> {
-        self.disk.as_ref().ok_or_else(|| Unavailable("this controller keeps no logs".into()))
+        self.disk.as_ref().ok_or_else(|| Unavailable("this controller does not store logs".into()))
     }
 
     /// Who votes, and the number of the membership that says so.
@@ -73,8 +73,10 @@ impl Quorum {
             self.copies.lock().entry(member.id).or_insert_with(|| Arc::new(Semaphore::new(ARCHIVE_COPIES))),
         );
         let Ok(permit) = copies.try_acquire_owned() else {
-            let text =
-                format!("controller {} does not keep up with {ARCHIVE_COPIES} copies of logs", member.id);
+            let text = format!(
+                "controller {} is falling behind: {ARCHIVE_COPIES} log writes are pending",
+                member.id
+            );
             return futures::future::ready(Err(Unavailable(text))).boxed();
         };
         let mut peer = self.consensus.peer_at(&member.address);
@@ -127,7 +129,7 @@ impl Quorum {
         if is_enough(&answers) && !answers.is_empty() {
             return Ok(answers);
         }
-        let few = || Unavailable("too few of the controllers that have all logs answer".into());
+        let few = || Unavailable("too few controllers with a complete log archive responded".into());
         Err(failure.unwrap_or_else(few))
     }
 }
@@ -149,7 +151,7 @@ impl LogArchive for Quorum {
             });
         }
         drop(sender);
-        let (mut kept, mut failure) = (0, Unavailable("no controller takes part".into()));
+        let (mut kept, mut failure) = (0, Unavailable("no controller is available".into()));
         while let Some(answer) = answers.recv().await {
             match answer {
                 Ok(()) => kept += 1,
@@ -190,7 +192,7 @@ impl LogArchive for Quorum {
                 .boxed()
         };
         merge::sizes(self.ask(here, there).await?)
-            .ok_or_else(|| Unavailable("the logs are not measured yet".into()))
+            .ok_or_else(|| Unavailable("log group sizes are not available yet".into()))
     }
 
     async fn streams(&self, group_id: u64, prefix: &str) -> Result<Vec<pb::LogStreamRecord>, Unavailable> {

@@ -26,11 +26,12 @@ pub enum WriteError {
     #[error("this controller is stopping")]
     Stopping,
     /// The disk does not take it.
-    #[error("write to the archive of logs")]
+    #[error("write to the log archive")]
     Disk(#[source] Arc<fjall::Error>),
     /// Consensus needs what is left of the disk.
     #[error(
-        "the disk of a controller is full: {} MiB are free, and {} MiB of it are kept for the state of the cluster; free some, or lower --log-archive-mib",
+        "a controller's disk is full: {} MiB are free, of which {} MiB are reserved for the cluster state; \
+         free some space or lower --log-archive-mib",
         free >> 20, reserve >> 20
     )]
     Full {
@@ -40,7 +41,10 @@ pub enum WriteError {
         reserve: u64,
     },
     /// Its majority would be one of controllers that are no more all there are.
-    #[error("the controllers have changed: it is for membership {membership}, and the least is {least}")]
+    #[error(
+        "the cluster membership has changed: the write is for membership {membership}, and the minimum is \
+         {least}"
+    )]
     Outdated {
         /// Whose majority was to have it.
         membership: u64,
@@ -142,7 +146,10 @@ impl Writer {
 impl Writer {
     fn tell(&mut self, error: &WriteError) {
         if self.told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
-            tracing::error!(error = %berth_process::telemetry::chain(error), "logs are not kept here at the moment; the rest goes on");
+            tracing::error!(
+                error = %berth_process::telemetry::chain(error),
+                "cannot store logs on this controller; other functions are not affected"
+            );
             self.told = Some(Instant::now());
         }
     }
@@ -191,7 +198,7 @@ fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     let space = files.space().map_err(failed)?;
     let gone = inner.slices.make_room(files.allowance(space, inner.slices.bytes()))?;
     if gone > 0 {
-        tracing::warn!(slices = gone, "the archive of logs is full: the oldest events were dropped");
+        tracing::warn!(slices = gone, "the log archive is full; dropped the oldest events");
     }
     let space = if gone > 0 { files.space().map_err(failed)? } else { space };
     if space.is_used_up() {

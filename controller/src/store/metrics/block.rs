@@ -64,7 +64,7 @@ pub(super) fn write(path: &Path, metrics: &[(Key, Minutes)]) -> io::Result<()> {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a file of metrics is damaged")
+    io::Error::new(io::ErrorKind::InvalidData, "a metrics file is damaged")
 }
 
 // === impl Block ===

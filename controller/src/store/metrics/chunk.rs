@@ -44,8 +44,7 @@ pub(super) fn encode(minutes: &[(u32, Stats)]) -> io::Result<Vec<u8>> {
 pub(super) fn decode(bytes: &[u8]) -> io::Result<Minutes> {
     let mut plain = Vec::new();
     DeflateDecoder::new(bytes).take(LONGEST).read_to_end(&mut plain)?;
-    let wrong =
-        || io::Error::new(io::ErrorKind::InvalidData, "a chunk of a metric is not as long as it says");
+    let wrong = || io::Error::new(io::ErrorKind::InvalidData, "a metric chunk has the wrong length");
     let (map, figures) = plain.split_at_checked(MAP_BYTES).ok_or_else(wrong)?;
     let minutes: Vec<u32> = (0..MINUTES)
         .filter(|minute| map[usize::try_from(minute / 8).unwrap_or(0)] & 1 << (minute % 8) != 0)

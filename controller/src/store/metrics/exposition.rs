@@ -44,7 +44,7 @@ impl Collector for Exposed {
         if latest.is_empty() {
             return Ok(());
         }
-        let help = "The last whole minute of each metric of CloudWatch";
+        let help = "The last complete minute of each CloudWatch metric";
         let mut family = encoder.encode_descriptor(FAMILY, help, None, MetricType::Gauge)?;
         for (key, stats) in latest {
             let mut labels = labels(&key);

@@ -52,7 +52,10 @@ pub async fn forward(store: MetricStore, consensus: Consensus, web: Web, url: St
                 Ok(()) => next = Some(minute + 1),
                 Err(error) => {
                     if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
-                        tracing::warn!(%error, "metrics cannot be sent to --remote-write; trying again");
+                        tracing::warn!(
+                            %error,
+                            "cannot send metrics to the --remote-write endpoint; retrying"
+                        );
                         told = Some(Instant::now());
                     }
                     break;
@@ -67,7 +70,7 @@ async fn send(store: &MetricStore, web: &Web, url: &str, minute: u32) -> Result<
     for series in series.chunks(AT_ONCE) {
         let request = request(url, &WriteRequest { series: series.to_vec() })?;
         let answer = timeout(WEBHOOK_TIMEOUT, web::exchange(web, request)).await;
-        let answer = answer.map_err(|_elapsed| format!("no answer in {WEBHOOK_TIMEOUT:?}"))?;
+        let answer = answer.map_err(|_elapsed| format!("no response in {WEBHOOK_TIMEOUT:?}"))?;
         let answer = answer.map_err(|error| chain(&error).to_string())?;
         let (status, said) = (answer.status(), String::from_utf8_lossy(answer.body()).into_owned());
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
@@ -75,7 +78,11 @@ async fn send(store: &MetricStore, web: &Web, url: &str, minute: u32) -> Result<
         }
         if !status.is_success() {
             // He would refuse them again.
-            tracing::warn!(%status, said = said.trim(), "whom --remote-write names refuses a minute of metrics");
+            tracing::warn!(
+                %status,
+                said = said.trim(),
+                "the --remote-write endpoint rejected a minute of metrics"
+            );
             return Ok(());
         }
     }
@@ -102,7 +109,7 @@ fn series(store: &MetricStore, minute: u32) -> Vec<Series> {
 
 /// Who is named in the URL is told by a header, and in no error.
 fn request(url: &str, message: &WriteRequest) -> Result<Request<bytes::Bytes>, String> {
-    let uri: Uri = url.parse().map_err(|error| format!("it is no URL: {error}"))?;
+    let uri: Uri = url.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().map(ToString::to_string).unwrap_or_default();
     let (user, url) = match authority.rsplit_once('@') {
         Some((user, host)) => (Some(user), url.replacen(&authority, host, 1)),

@@ -31,7 +31,10 @@ pub(super) fn load(folder: &Path, head: &mut Head) -> io::Result<Journal> {
     for (number, path) in blocks(folder)? {
         let all = Block::open(&path).and_then(|block| block.all().collect::<io::Result<Vec<_>>>());
         let Ok(all) = all else {
-            tracing::warn!(path = %path.display(), "two hours of metrics are damaged: the other controllers are asked for them");
+            tracing::warn!(
+                path = %path.display(),
+                "a two-hour block of metrics is damaged; fetching it from the other controllers"
+            );
             std::fs::rename(&path, path.with_extension("damaged"))?;
             head.damaged = head.damaged.or(Some(number));
             continue;
@@ -67,7 +70,7 @@ pub async fn keep(store: MetricStore, clock: Clock) {
         if let Err(error) = done.map_err(io::Error::other).flatten()
             && told.is_none_or(|told| told.elapsed() >= TOLD_EVERY)
         {
-            tracing::warn!(%error, "metrics are not written to the disk: those of the last minutes are in memory alone");
+            tracing::warn!(%error, "cannot write metrics to disk; recent data points are only in memory");
             told = Some(Instant::now());
         }
     }
@@ -91,7 +94,7 @@ impl MetricStore {
             if let Some((_, path)) = blocks(folder)?.pop_first() {
                 std::fs::remove_file(path)?;
             }
-            return Err(io::Error::other("the disk has no room for them"));
+            return Err(io::Error::other("not enough disk space"));
         }
         let mut journal = self.0.journal.lock();
         let unwritten = std::mem::take(&mut self.0.head.lock().unwritten);

@@ -152,9 +152,7 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
     }
     for (member, value) in members {
         let list = || {
-            value
-                .as_array()
-                .ok_or_else(|| wrong(format!("`{member}` is a list, as AWS's requests have them")))
+            value.as_array().ok_or_else(|| wrong(format!("`{member}` must be a list of AWS API requests")))
         };
         match member.as_str() {
             "name" => {}
@@ -170,8 +168,9 @@ pub(super) fn read(document: &Value, name: &str, path: &str) -> Result<Manifest,
                 }
             }
             "secrets" => {
-                let secrets: Vec<Secret> = serde_json::from_value(value.clone())
-                    .map_err(|error| wrong(format!("`secrets` has a name and a value of each: {error}")))?;
+                let secrets: Vec<Secret> = serde_json::from_value(value.clone()).map_err(|error| {
+                    wrong(format!("each item of `secrets` needs a name and a value: {error}"))
+                })?;
                 manifest.secrets = secrets.into_iter().map(|one| (one.name, one.value)).collect();
             }
             other => {

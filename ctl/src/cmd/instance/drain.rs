@@ -98,7 +98,7 @@ impl Drain {
             found(&response.failures)?;
             let is_open = |drain: &&Progressing| drain.phase() == DrainPhase::Draining;
             if response.drains.iter().any(|drain| drain.phase() == DrainPhase::NotDraining) {
-                return Err(Failure::wait_failed("somebody made the instance ACTIVE again"));
+                return Err(Failure::wait_failed("the instance was set to ACTIVE again"));
             }
             if response.drains.iter().find(is_open).is_none() {
                 progress.done(&outcome(&response.drains));
@@ -108,7 +108,7 @@ impl Drain {
             progress.update(&summary);
             if Instant::now() >= end {
                 let failure = Failure::timed_out(format!("not drained after {:?}, {summary}", self.timeout));
-                return Err(failure.hint("`berth instance drains` tells what each task waits for"));
+                return Err(failure.hint("`berth instance drains` shows what each task is waiting for"));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -121,7 +121,7 @@ async fn drains(session: &Session, instances: Vec<String>) -> Result<DescribeDra
 }
 
 fn found(missing: &[Missing]) -> Result<(), Failure> {
-    api::all_found(missing, "container instance", "`berth instance list` shows those of the cluster")
+    api::all_found(missing, "container instance", "`berth instance list` shows the instances of the cluster")
 }
 
 fn show(
@@ -142,9 +142,12 @@ fn outcome(drains: &[Progressing]) -> String {
         .map(|drain| short_id(&drain.container_instance_arn))
         .collect();
     if lost.is_empty() {
-        return "drained: nothing runs there any more".to_owned();
+        return "drained: no tasks remain".to_owned();
     }
-    format!("drained, but the agents of {} are gone: nobody knows what still runs there", lost.join(", "))
+    format!(
+        "drained, but the agents of {} are disconnected: tasks may still be running there",
+        lost.join(", ")
+    )
 }
 
 /// `4 of 9 tasks left: 2 of service web (its successor is not healthy yet), task 3f2a91c0b7e4 (…)`.
@@ -197,7 +200,7 @@ mod tests {
     #[test]
     fn says_when_an_agent_is_gone() {
         let drain = |phase: DrainPhase| Progressing { phase: phase.into(), ..Progressing::default() };
-        assert_eq!(outcome(&[drain(DrainPhase::Done)]), "drained: nothing runs there any more");
-        assert!(outcome(&[drain(DrainPhase::Done), drain(DrainPhase::Lost)]).contains("are gone"));
+        assert_eq!(outcome(&[drain(DrainPhase::Done)]), "drained: no tasks remain");
+        assert!(outcome(&[drain(DrainPhase::Done), drain(DrainPhase::Lost)]).contains("are disconnected"));
     }
 }

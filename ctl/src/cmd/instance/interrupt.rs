@@ -42,6 +42,6 @@ impl Interrupt {
         let table = view::instance::table(&response.container_instances, context.now_unix_ms());
         let names = || ids(&response.container_instances);
         context.output.result(&response, names, || context.output.table(&table, ""))?;
-        api::all_found(&response.failures, "container instance", "`berth instance list` shows all")
+        api::all_found(&response.failures, "container instance", "`berth instance list` shows all instances")
     }
 }

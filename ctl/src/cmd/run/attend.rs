@@ -63,7 +63,7 @@ pub(super) async fn attend(
     attendance.last_words().await?;
     if attendance.is_out_of_time {
         return Err(Failure::timed_out(format!(
-            "task {} was stopped: its time was over",
+            "task {} was stopped: it timed out",
             short_id(&attendance.id)
         )));
     }
@@ -82,7 +82,7 @@ fn outcome(task: &Task, container: &str) -> Result<Exit, Failure> {
     reasons.dedup();
     let id = short_id(task.task_arn());
     Err(Failure::wait_failed(format!("task {id} did not run: {}", reasons.join("; ")))
-        .hint(format!("`berth task describe {id}` tells more")))
+        .hint(format!("see `berth task describe {id}` for details")))
 }
 
 fn has_exited(task: &Task) -> bool {
@@ -91,7 +91,7 @@ fn has_exited(task: &Task) -> bool {
 
 fn status_line(task: &Task) -> String {
     let place = match short_id(crate::view::task::place(task)) {
-        "" if task.queue.is_some() => " and waits for a place".to_owned(),
+        "" if task.queue.is_some() => " and is waiting for capacity".to_owned(),
         "" => String::new(),
         instance => format!(" on {instance}"),
     };
@@ -126,7 +126,7 @@ impl Attendance<'_> {
                     if self.stop_at.is_some_and(|at| Instant::now() >= at) {
                         self.stop_at = None;
                         self.is_out_of_time = true;
-                        self.stop("its time was over").await?;
+                        self.stop("timed out").await?;
                     }
                 }
             }
@@ -135,7 +135,7 @@ impl Attendance<'_> {
 
     async fn look(&mut self) -> Result<Task, Failure> {
         let response = api::tasks(self.session, std::slice::from_ref(&self.id)).await?;
-        api::all_found(&response.failures, "task", "it was stopped so long ago that it is forgotten")?;
+        api::all_found(&response.failures, "task", "it stopped too long ago and its record has expired")?;
         let task = response.tasks.into_iter().next().unwrap_or_default();
         let is_stopped = task.last_status() == "STOPPED";
         // What never ran has printed nothing; how it ended tells why.
@@ -166,7 +166,7 @@ impl Attendance<'_> {
     ) -> Result<(), Failure> {
         match chunk {
             Some(Ok(chunk)) if chunk.error.is_empty() => self.lines.chunk(&chunk)?,
-            Some(Ok(chunk)) => self.context.output.note(&format!("its log ends: {}", chunk.error)),
+            Some(Ok(chunk)) => self.context.output.note(&format!("its log stream ended: {}", chunk.error)),
             Some(Err(failure)) if failure.silent => return Err(failure),
             // The task goes on, and its exit code is worth more than its output.
             Some(Err(failure)) => self.context.output.note(&format!("its log cannot be read: {failure}")),

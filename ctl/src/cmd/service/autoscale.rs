@@ -83,7 +83,7 @@ impl Autoscale {
         if self.off {
             let gone = DeregisterScalableTargetRequest { service_namespace, resource_id, scalable_dimension };
             session.client.call(gone).await?;
-            context.output.note(&format!("The number of tasks of {name} stays as it is."));
+            context.output.note(&format!("Autoscaling is off for {name}; its task count is unchanged."));
             return Ok(());
         }
         if let Some(target) = self.set(context, session).await? {
@@ -171,7 +171,7 @@ async fn bring_in(
     };
     session.client.call(request).await?;
     let (name, before) = (service.service_name(), service.desired_count());
-    context.output.note(&format!("{name} gets {count} tasks instead of {before}."));
+    context.output.note(&format!("Scaling {name} to {count} tasks (was {before})."));
     Ok(())
 }
 
@@ -179,8 +179,8 @@ async fn bring_in(
 async fn label(session: &Session, service: &Service) -> Result<String, Failure> {
     let none = || {
         let name = service.service_name();
-        Failure::usage(format!("{name} has no load balancer that could count its requests"))
-            .hint("`berth service create NAME --port 8080 --expose 80` makes a service with one")
+        Failure::usage(format!("{name} has no load balancer to count its requests"))
+            .hint("`berth service create NAME --port 8080 --expose 80` creates a service with one")
     };
     let group =
         service.load_balancers.iter().find_map(|one| one.target_group_arn.clone()).ok_or_else(none)?;
@@ -214,8 +214,8 @@ async fn target(session: &Session, name: &str) -> Result<ScalableTarget, Failure
         ..DescribeScalableTargetsRequest::default()
     };
     session.client.call(request).await?.scalable_targets.pop().ok_or_else(|| {
-        Failure::usage(format!("the number of tasks of {name} does not follow its load"))
-            .hint(format!("`berth service autoscale {name} --cpu 60 --min 2 --max 20` has it do so"))
+        Failure::usage(format!("autoscaling is not enabled for {name}"))
+            .hint(format!("enable it with `berth service autoscale {name} --cpu 60 --min 2 --max 20`"))
     })
 }
 

@@ -81,7 +81,7 @@ impl Create {
             }
         }
         if let Some(exposed) = exposed {
-            context.output.note(&format!("It answers at {}", exposed.address));
+            context.output.note(&format!("It is available at {}", exposed.address));
         }
         Ok(())
     }

@@ -57,7 +57,7 @@ impl Delete {
                 let running = service.running_count() + service.pending_count();
                 left.push(match running {
                     0 => format!("{}: its last tasks are stopping", service.service_name()),
-                    _ => format!("{}: {running} tasks run", service.service_name()),
+                    _ => format!("{}: {running} tasks running", service.service_name()),
                 });
             }
             if left.is_empty() {
@@ -66,9 +66,9 @@ impl Delete {
             }
             progress.update_all(&left);
             if Instant::now() >= deadline {
-                let message = format!("not gone after {:?}: {}", self.wait.timeout, left.join("; "));
+                let message = format!("not deleted after {:?}: {}", self.wait.timeout, left.join("; "));
                 return Err(
-                    Failure::timed_out(message).hint("`berth ps --service NAME` shows what still runs")
+                    Failure::timed_out(message).hint("`berth ps --service NAME` shows the remaining tasks")
                 );
             }
             tokio::time::sleep(POLL).await;

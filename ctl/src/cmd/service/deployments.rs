@@ -85,7 +85,7 @@ impl Deployments {
             if self.details {
                 return render_all(&details, context.output.surface());
             }
-            context.output.table(&view::table(all, context.now_unix_ms()), "It was never deployed.")
+            context.output.table(&view::table(all, context.now_unix_ms()), "No deployments found.")
         })
     }
 }
@@ -130,7 +130,7 @@ impl Rollback {
                 session.client.call(request).await?.service_deployment_arn
             }
         };
-        context.output.note(&format!("service {name} goes back: service deployment {}", short(&arn)));
+        context.output.note(&format!("service {name} is rolling back: service deployment {}", short(&arn)));
         if self.wait.wait {
             until_rolled_back(context, &session.patient(), (&name, &arn), expected, self.wait.timeout)
                 .await?;
@@ -195,7 +195,7 @@ impl Continue {
             action: Some(action.into()),
         };
         session.client.call(request).await?;
-        let verb = if self.rollback { "goes back" } else { "goes on" };
+        let verb = if self.rollback { "is rolling back" } else { "continues" };
         context.output.note(&format!("the deployment of {} {verb}", self.name));
         Ok(())
     }

@@ -18,8 +18,8 @@ pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]
         let group = describe(session, &arn).await?;
         let rules = rules(session, &group).await?;
         let rule = choose(rules.iter(), &[&arn]).cloned().ok_or_else(|| {
-            Failure::refused(format!("no rule of a load balancer sends requests to {arn}"))
-                .hint("name productionListenerRule in a file: `--file service.yaml`")
+            Failure::refused(format!("no load balancer rule forwards to {arn}"))
+                .hint("set productionListenerRule in a file: `--file service.yaml`")
         })?;
         let made = session.client.call(twin(group)).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
@@ -28,8 +28,8 @@ pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]
             && !rules.iter().any(|rule| leads_to(rule, &arn) && leads_to(rule, made.target_group_arn()))
         {
             let name = made.target_group_name();
-            return Err(Failure::refused(format!("the target group {name} is there already, and is used"))
-                .hint("name alternateTargetGroupArn in a file: `--file service.yaml`"));
+            return Err(Failure::refused(format!("the target group {name} already exists and is in use"))
+                .hint("set alternateTargetGroupArn in a file: `--file service.yaml`"));
         }
         let asked = DescribeTargetGroupAttributesRequest { target_group_arn: Some(arn) };
         let attributes = session.client.call(asked).await?.attributes;

@@ -88,7 +88,7 @@ impl Revisions {
             || {
                 context
                     .output
-                    .table(&view::revisions(revisions, context.now_unix_ms()), "It has no revision.")
+                    .table(&view::revisions(revisions, context.now_unix_ms()), "No revisions found.")
             },
         )
     }
@@ -111,7 +111,7 @@ impl Diff {
             (_, _, [to, from, ..]) => (from, to),
             (_, _, _) => {
                 return Err(Failure::refused(format!(
-                    "service {} has no two revisions to compare",
+                    "service {} has fewer than two revisions to compare",
                     self.name
                 )));
             }

@@ -46,13 +46,13 @@ pub(super) struct Settings {
     #[arg(long, value_parser = rebalancing, value_name = "WHAT")]
     pub(super) availability_zone_rebalancing: Option<AvailabilityZoneRebalancing>,
     /// Allow `berth exec` in new tasks: true or false
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "WHETHER")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", value_name = "BOOLEAN")]
     pub(super) enable_execute_command: Option<bool>,
     /// Source of the tags of new tasks: service, task_definition or none
     #[arg(long, value_parser = propagate_tags, value_name = "SOURCE")]
     pub(super) propagate_tags: Option<PropagateTags>,
     /// Tag new tasks with aws:ecs:clusterName and aws:ecs:serviceName: true or false
-    #[arg(long = "enable-ecs-managed-tags", num_args = 0..=1, default_missing_value = "true", value_name = "WHETHER")]
+    #[arg(long = "enable-ecs-managed-tags", num_args = 0..=1, default_missing_value = "true", value_name = "BOOLEAN")]
     pub(super) enable_ecs_managed_tags: Option<bool>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order
     #[arg(long, value_parser = syntax::placement_strategy, value_name = "STRATEGY")]
@@ -98,7 +98,7 @@ fn strategy(text: &str) -> Result<Strategy, String> {
     let (share, time) = step.split_once('/').unwrap_or((step, ""));
     let percent = match share.trim_end_matches('%') {
         "" => None,
-        share => Some(share.parse().map_err(|_| format!("`{share}` is no share: write it as 5%"))?),
+        share => Some(share.parse().map_err(|_| format!("`{share}` is not a percentage such as 5%"))?),
     };
     let minutes = if time.is_empty() { None } else { Some(minutes(time)?) };
     Ok(Strategy { kind, percent, minutes })

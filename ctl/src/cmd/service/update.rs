@@ -22,7 +22,7 @@ use crate::wait::WaitArgs;
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
         "force_new_deployment",
     ])),
-    override_usage = "berth service update <NAME> <WHAT TO CHANGE>...",
+    override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
 Settings that you omit are unchanged. In a file, an empty list clears a setting.
 

@@ -252,14 +252,14 @@ pub(crate) fn placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
     reasons.dedup();
     let hint = match first.reason() {
         reason if reason.starts_with("RESOURCE") => {
-            "`berth instance list` shows what is free where; stop something, add a host, or ask for less"
+            "`berth instance list` shows free capacity; stop a task, add a host, or request fewer resources"
         }
-        "AGENT" => "the agent of the instance is not connected: `berth instance list`",
+        "AGENT" => "the instance's agent is not connected: see `berth instance list`",
         "ATTRIBUTE" => {
             "no instance has the attributes that the task needs: `berth instance describe ID` shows them"
         }
         "EMPTY CAPACITY PROVIDER" | "NO CONTAINER INSTANCES" => {
-            "the cluster has no container instance: start a `berth-agent` on a host"
+            "the cluster has no container instances: start `berth-agent` on a host"
         }
         _ => "`berth instance list` shows the hosts of the cluster",
     };

@@ -40,7 +40,7 @@ impl Usage {
                 let pulls = view::usage::pulls(&response.pulls, context.now_unix_ms());
                 let table = context.output.table(
                     &view::usage::containers(&response.containers),
-                    "Nothing is known yet: a container is looked at every five seconds while it runs.",
+                    "No usage data yet. Running containers are sampled every five seconds.",
                 );
                 pulls.into_iter().map(|line| line + "\n").chain([table]).collect()
             },

@@ -58,7 +58,7 @@ impl Wait {
                     task.stopped_reason()
                 ))
                 .hint(format!(
-                    "`berth task describe {0}` and `berth logs {0}` tell more",
+                    "see `berth task describe {0}` and `berth logs {0}` for details",
                     short_id(task.task_arn())
                 )));
             }

@@ -53,7 +53,7 @@ impl Register {
     pub(super) async fn run(self, context: &Context) -> Result<(), Failure> {
         let (document, dropped) = registrable(input::read_document(&self.file)?);
         if !dropped.is_empty() {
-            context.output.note(&format!("Left out what the API makes itself: {}.", dropped.join(", ")));
+            context.output.note(&format!("Ignored read-only fields: {}.", dropped.join(", ")));
         }
         let mut request: RegisterTaskDefinitionRequest = input::message_of(&document, &self.file)?;
         self.change(&mut request)?;
@@ -79,8 +79,8 @@ impl Register {
         request.family = self.family.or_else(|| request.family.take());
         request.tags.extend(self.tags);
         if request.family().is_empty() {
-            return Err(Failure::usage(format!("{} names no family", self.file))
-                .hint("add the member `family`, or `--family NAME`"));
+            return Err(Failure::usage(format!("{} has no family", self.file))
+                .hint("add the field `family`, or `--family NAME`"));
         }
         Ok(())
     }

@@ -119,7 +119,7 @@ fn a_count_changes_once_and_says_why() {
     let activities: Vec<_> = machine.state.autoscaling().activities(&service_key(WEB)).collect();
     assert_eq!(activities.len(), 1);
     assert_eq!((activities[0].from, activities[0].to), (4, 6));
-    let expected = "CPU was at 90.0 with 60 as its target and 4 tasks running, which asks for 6";
+    let expected = "CPU was at 90.0 with a target of 60 and 4 tasks running, which requires 6";
     assert_eq!(activities[0].inputs, expected);
     let service = machine.state.service(&service_key(WEB)).unwrap();
     let event = &service.events.back().unwrap().message;

@@ -34,12 +34,13 @@ pub fn put_policy(
     let target = find((place.0, place.1, request.scalable_dimension.as_deref()), view)?;
     let name = request.policy_name();
     if name.is_empty() || name.chars().count() > NAME_LENGTH || name.chars().any(char::is_control) {
-        return Err(invalid(format!("PolicyName has 1 to {NAME_LENGTH} printable characters: {name:?}.")));
+        return Err(invalid(format!(
+            "PolicyName must have 1 to {NAME_LENGTH} printable characters: {name:?}."
+        )));
     }
     let known = target.policies.get(name);
     if known.is_none() && target.policies.len() >= POLICIES_PER_TARGET {
-        let text =
-            format!("The scalable target has {POLICIES_PER_TARGET} policies already, which is the limit.");
+        let text = format!("The scalable target has reached its limit of {POLICIES_PER_TARGET} policies.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let rule = rule(request, target, view)?;
@@ -72,10 +73,10 @@ fn rule(request: &pb::PutScalingPolicyRequest, target: &Target, view: &State) ->
         ("" | TRACKING, Some(tracking), None) => self::tracking(tracking, target, view).map(Rule::Track),
         ("" | STEPS, None, Some(given)) => steps(given).map(Rule::Step),
         (TRACKING | STEPS | "", ..) => Err(invalid(format!(
-            "A policy of the type {TRACKING} has a TargetTrackingScalingPolicyConfiguration, and one of the type {STEPS} a \
-             StepScalingPolicyConfiguration."
+            "A {TRACKING} policy requires a TargetTrackingScalingPolicyConfiguration, and a {STEPS} policy \
+             a StepScalingPolicyConfiguration."
         ))),
-        (other, ..) => Err(invalid(format!("PolicyType is {TRACKING} or {STEPS}, not {other:?}."))),
+        (other, ..) => Err(invalid(format!("PolicyType must be {TRACKING} or {STEPS}, not {other:?}."))),
     }
 }
 
@@ -86,7 +87,7 @@ fn tracking(
 ) -> Result<Tracking, ApiError> {
     let value = given.target_value();
     if !(value.is_finite() && value > 0.0) {
-        return Err(invalid(format!("TargetValue has to be a positive number, is {value}.")));
+        return Err(invalid(format!("TargetValue must be a positive number, is {value}.")));
     }
     Ok(Tracking {
         metric: metric(given, target, view)?,
@@ -104,7 +105,7 @@ fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> 
         "ExactCapacity" => Adjustment::Exact,
         other => {
             let known = "ChangeInCapacity, PercentChangeInCapacity or ExactCapacity";
-            return Err(invalid(format!("AdjustmentType is {known}, not {other:?}.")));
+            return Err(invalid(format!("AdjustmentType must be {known}, not {other:?}.")));
         }
     };
     let aggregation = match given.metric_aggregation_type() {
@@ -113,15 +114,16 @@ fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> 
         "Maximum" => Aggregation::Maximum,
         other => {
             return Err(invalid(format!(
-                "MetricAggregationType is Average, Minimum or Maximum, not {other:?}."
+                "MetricAggregationType must be Average, Minimum or Maximum, not {other:?}."
             )));
         }
     };
     if given.step_adjustments.len() > STEPS_PER_POLICY {
-        return Err(invalid(format!("A policy has at most {STEPS_PER_POLICY} step adjustments.")));
+        return Err(invalid(format!("A policy can have at most {STEPS_PER_POLICY} step adjustments.")));
     }
     let steps = given.step_adjustments.iter().map(|step| {
-        let adjustment = step.scaling_adjustment.ok_or_else(|| invalid("A step has a ScalingAdjustment."))?;
+        let adjustment =
+            step.scaling_adjustment.ok_or_else(|| invalid("Each step requires a ScalingAdjustment."))?;
         let (lower, upper) = (step.metric_interval_lower_bound, step.metric_interval_upper_bound);
         Ok(Step { lower, upper, adjustment })
     });
@@ -130,7 +132,7 @@ fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> 
     let least = u32::try_from(given.min_adjustment_magnitude());
     let least = least.map_err(|_| invalid("MinAdjustmentMagnitude can not be negative."))?;
     if least > 0 && adjustment != Adjustment::Percent {
-        return Err(invalid("MinAdjustmentMagnitude goes with the AdjustmentType PercentChangeInCapacity."));
+        return Err(invalid("MinAdjustmentMagnitude requires the AdjustmentType PercentChangeInCapacity."));
     }
     let cooldown = cooldown("Cooldown", given.cooldown)?;
     Ok(Steps { adjustment, steps, least, cooldown, aggregation })
@@ -152,7 +154,7 @@ fn metric(
         (Some(predefined), None) => self::predefined(predefined, view),
         (None, Some(customized)) => self::customized(customized, target),
         _ => Err(invalid(
-            "A policy has either a PredefinedMetricSpecification or a CustomizedMetricSpecification.",
+            "A policy must have either a PredefinedMetricSpecification or a CustomizedMetricSpecification.",
         )),
     }
 }
@@ -167,10 +169,12 @@ fn predefined(given: &pb::PredefinedMetricSpecification, view: &State) -> Result
             Metric::Memory
         }
         "ALBRequestCountPerTarget" => return requests(label, view),
-        _ => return Err(invalid(format!("PredefinedMetricType {kind:?} is none of a service of ECS."))),
+        _ => return Err(invalid(format!("PredefinedMetricType {kind:?} is not valid for an ECS service."))),
     };
     if !label.is_empty() {
-        return Err(invalid(format!("A ResourceLabel goes with ALBRequestCountPerTarget, not with {kind}.")));
+        return Err(invalid(format!(
+            "ResourceLabel is only valid with ALBRequestCountPerTarget, not with {kind}."
+        )));
     }
     Ok(metric)
 }
@@ -187,7 +191,7 @@ fn requests(label: &str, view: &State) -> Result<Metric, ApiError> {
     });
     group.filter(|_| has_balancer).map(|target_group| Metric::Requests { target_group }).ok_or_else(|| {
         invalid(format!(
-            "ResourceLabel has to name a load balancer and a target group that are there, as \
+            "ResourceLabel must name an existing load balancer and target group, as \
              app/BALANCER/ID/targetgroup/GROUP/ID, is {label:?}."
         ))
     })
@@ -236,7 +240,8 @@ fn queries(given: &pb::CustomizedMetricSpecification) -> Result<Metric, ApiError
         vec![watch::MetricDataQuery { id: Some("m".to_owned()), metric_stat, ..Default::default() }]
     } else if is_one || given.unit.is_some() || !given.dimensions.is_empty() {
         return Err(invalid(
-            "A CustomizedMetricSpecification has either Metrics, or MetricName, Namespace, Dimensions, Statistic and Unit.",
+            "A CustomizedMetricSpecification must have either Metrics, or MetricName, Namespace, \
+             Dimensions, Statistic and Unit.",
         ));
     } else {
         let query = |query: &pb::TargetTrackingMetricDataQuery| watch::MetricDataQuery {
@@ -259,7 +264,7 @@ fn queries(given: &pb::CustomizedMetricSpecification) -> Result<Metric, ApiError
     };
     let parsed = query::parse(&queries).map_err(invalid)?;
     if parsed.iter().filter(|query| query.is_returned).count() != 1 {
-        return Err(invalid("Exactly one element of Metrics has ReturnData as true."));
+        return Err(invalid("Exactly one element of Metrics must have ReturnData set to true."));
     }
     Ok(Metric::Custom { queries: queries.into_iter().map(Wire::new).collect() })
 }

@@ -29,12 +29,12 @@ pub fn put_action(
     let known = target.schedules.get(name);
     if known.is_none() && target.schedules.len() >= SCHEDULED_ACTIONS_PER_TARGET {
         let text = format!(
-            "The scalable target has {SCHEDULED_ACTIONS_PER_TARGET} scheduled actions already, which is the limit."
+            "The scalable target has reached its limit of {SCHEDULED_ACTIONS_PER_TARGET} scheduled actions."
         );
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     let schedule = request.schedule.clone().or_else(|| known.map(|known| known.schedule.clone()));
-    let schedule = schedule.ok_or_else(|| invalid("Schedule has to be given for a new scheduled action."))?;
+    let schedule = schedule.ok_or_else(|| invalid("Schedule is required for a new scheduled action."))?;
     let timezone = request.timezone.clone().or_else(|| known.map(|known| known.timezone.clone()));
     let timezone = timezone.unwrap_or_default();
     Schedule::parse(&schedule, &timezone).map_err(|mistake| invalid(mistake.to_string()))?;
@@ -42,13 +42,13 @@ pub fn put_action(
         (Some(action), _) => bounds(action)?,
         (None, Some(known)) => (known.min, known.max),
         (None, None) => {
-            return Err(invalid("ScalableTargetAction has to be given for a new scheduled action."));
+            return Err(invalid("ScalableTargetAction is required for a new scheduled action."));
         }
     };
     let time = |given: &Option<_>| given.as_ref().map(Timestamp::from_message);
     let (start, end) = (time(&request.start_time), time(&request.end_time));
     if start.zip(end).is_some_and(|(start, end)| end <= start) {
-        return Err(invalid("EndTime has to be later than StartTime."));
+        return Err(invalid("EndTime must be later than StartTime."));
     }
     let id = known.map_or_else(|| uuid(admission.ids.number()), |known| known.id.clone());
     let created_at = admission.now;
@@ -65,7 +65,8 @@ fn check_name(name: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(invalid(format!(
-        "ScheduledActionName has 1 to {NAME_LENGTH} characters without :, / and |, and no space at its ends: {name:?}."
+        "ScheduledActionName must have 1 to {NAME_LENGTH} characters without :, / and |, and no leading or \
+         trailing space: {name:?}."
     )))
 }
 
@@ -73,7 +74,7 @@ fn bounds(action: &pb::ScalableTargetAction) -> Result<(Option<u32>, Option<u32>
     let min = action.min_capacity.map(|given| capacity("MinCapacity", given)).transpose()?;
     let max = action.max_capacity.map(|given| capacity("MaxCapacity", given)).transpose()?;
     if min.is_none() && max.is_none() {
-        return Err(invalid("ScalableTargetAction has to have a MinCapacity, a MaxCapacity or both."));
+        return Err(invalid("ScalableTargetAction must have a MinCapacity, a MaxCapacity or both."));
     }
     if min.zip(max).is_some_and(|(min, max)| max < min) {
         return Err(invalid("Maximum capacity cannot be less than minimum capacity"));

@@ -83,7 +83,7 @@ fn what_is_no_expression_says_where() {
         ("m3", "no query with the id m3"),
         ("ANOMALY_DETECTION_BAND(m1)", "ANOMALY_DETECTION_BAND is not supported"),
         ("SEARCH('', 'Average', 60)", "nothing to look for"),
-        ("METRICS() + METRICS()", "Two lists"),
+        ("METRICS() + METRICS()", "two arrays"),
         (&deep, "Error in expression"),
     ] {
         let error = compute(text).unwrap_err();

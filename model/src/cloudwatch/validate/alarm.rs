@@ -77,18 +77,18 @@ pub fn put_composite(
     let suppressor = suppressor(request, view)?;
     let text = request.alarm_rule();
     if text.len() > RULE_LENGTH {
-        return Err(invalid(format!("AlarmRule has at most {RULE_LENGTH} characters.")));
+        return Err(invalid(format!("AlarmRule can have at most {RULE_LENGTH} characters.")));
     }
     let rule = Rule::parse(text, view.scope()).map_err(|error| invalid(error.to_string()))?;
     let children = rule.alarms();
     if children.len() > CHILDREN {
-        return Err(invalid(format!("AlarmRule names at most {CHILDREN} alarms.")));
+        return Err(invalid(format!("AlarmRule can refer to at most {CHILDREN} alarms.")));
     }
     if let Some(lost) = children.iter().find(|name| view.cloudwatch().alarm(name).is_none()) {
-        return Err(invalid(format!("AlarmRule names the alarm {lost}, which is not there.")));
+        return Err(invalid(format!("AlarmRule refers to the alarm {lost}, which does not exist.")));
     }
     if view.cloudwatch().reaches(&children, request.alarm_name(), view.scope()) {
-        return Err(invalid("AlarmRule would have the alarm follow itself."));
+        return Err(invalid("AlarmRule would make the alarm depend on itself."));
     }
     let spec = pb::MetricAlarm {
         alarm_name: request.alarm_name.clone(),
@@ -106,7 +106,7 @@ pub fn put_composite(
 fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Option<Suppressor>, ApiError> {
     let time = |name: &str, given: Option<i32>| {
         let time = given.map(|given| u64::try_from(given).map(Duration::from_secs));
-        time.transpose().map_err(|_| invalid(format!("{name} is a number of seconds, not a negative one.")))
+        time.transpose().map_err(|_| invalid(format!("{name} must be a non-negative number of seconds.")))
     };
     let wait = time("ActionsSuppressorWaitPeriod", request.actions_suppressor_wait_period)?;
     let extension = time("ActionsSuppressorExtensionPeriod", request.actions_suppressor_extension_period)?;
@@ -115,12 +115,15 @@ fn suppressor(request: &pb::PutCompositeAlarmRequest, view: &State) -> Result<Op
         (Some(text), Some(wait), Some(extension)) if !text.is_empty() => {
             let alarm = name_in(text, view.scope()).and_then(|name| view.cloudwatch().alarm(name));
             if alarm.is_none_or(|alarm| alarm.name == request.alarm_name()) {
-                return Err(invalid(format!("ActionsSuppressor {text} is no other alarm of this region.")));
+                return Err(invalid(format!(
+                    "ActionsSuppressor {text} must be another alarm in this region."
+                )));
             }
             Ok(Some(Suppressor { alarm: text.to_owned(), wait, extension }))
         }
         _ => Err(combination(
-            "ActionsSuppressor, ActionsSuppressorWaitPeriod and ActionsSuppressorExtensionPeriod are given together.",
+            "ActionsSuppressor, ActionsSuppressorWaitPeriod and ActionsSuppressorExtensionPeriod must be \
+             specified together.",
         )),
     }
 }
@@ -134,14 +137,14 @@ fn accept(
 ) -> Accepted<()> {
     let name = spec.alarm_name().to_owned();
     if name.is_empty() || name.chars().count() > NAME_LENGTH || name.chars().any(char::is_control) {
-        return Err(invalid(format!("AlarmName has 1 to {NAME_LENGTH} characters: {name:?}.")));
+        return Err(invalid(format!("AlarmName must have 1 to {NAME_LENGTH} characters: {name:?}.")));
     }
     if spec.alarm_description().chars().count() > DESCRIPTION_LENGTH {
-        return Err(invalid(format!("AlarmDescription has at most {DESCRIPTION_LENGTH} characters.")));
+        return Err(invalid(format!("AlarmDescription can have at most {DESCRIPTION_LENGTH} characters.")));
     }
     for actions in [&spec.ok_actions, &spec.alarm_actions, &spec.insufficient_data_actions] {
         if actions.len() > ACTIONS {
-            return Err(invalid(format!("An alarm has at most {ACTIONS} actions for each state.")));
+            return Err(invalid(format!("An alarm can have at most {ACTIONS} actions for each state.")));
         }
         if let Some(wrong) = actions.iter().find(|action| !action.starts_with("arn:") && !is_url(action)) {
             return Err(invalid(format!("Invalid arn syntax: {wrong}")));
@@ -149,11 +152,11 @@ fn accept(
     }
     let known = view.cloudwatch().alarm(&name);
     if known.is_none() && view.cloudwatch().alarms().count() >= ALARMS {
-        let text = format!("There are {ALARMS} alarms already, which is the limit.");
+        let text = format!("The limit of {ALARMS} alarms is reached.");
         return Err(ApiError::new(Exception::AlarmLimitExceeded, text));
     }
     if known.is_some_and(|known| known.is_composite() != matches!(subject, Subject::Alarms(_))) {
-        return Err(invalid(format!("There is an alarm {name} of another kind.")));
+        return Err(invalid(format!("An alarm {name} of another type already exists.")));
     }
     // Those of an alarm that is there are changed by themselves.
     let tags = match known {
@@ -183,7 +186,7 @@ fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiErro
     let asked = [
         (
             !matches!(request.evaluate_low_sample_count_percentile(), "" | "evaluate"),
-            "Another EvaluateLowSampleCountPercentile than evaluate",
+            "An EvaluateLowSampleCountPercentile other than evaluate",
         ),
         (request.threshold_metric_id.is_some(), "ThresholdMetricId"),
         (window.is_some_and(|window| window.wall_clock_window.is_some()), "A WallClockWindow"),
@@ -193,7 +196,7 @@ fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiErro
         (request.action_configuration.is_some(), "ActionConfiguration"),
     ];
     match asked.into_iter().find(|(asked, _)| *asked) {
-        Some((_, what)) => Err(invalid(format!("{what} of an alarm is not supported yet."))),
+        Some((_, what)) => Err(invalid(format!("{what} is not supported yet for alarms."))),
         None => Ok(()),
     }
 }
@@ -204,7 +207,7 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         given
             .map(|given| {
                 let count = u32::try_from(given).ok().filter(|count| *count > 0);
-                count.ok_or_else(|| invalid(format!("{name} is at least 1, not {given}.")))
+                count.ok_or_else(|| invalid(format!("{name} must be at least 1, not {given}.")))
             })
             .transpose()
     };
@@ -218,19 +221,20 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
     let longest = if seconds >= 3_600 { 7 * DAY_S } else { DAY_S };
     if seconds.saturating_mul(i64::from(of_count)) > longest {
         return Err(combination(
-            "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= 86400), or than a week with periods of an hour or more.",
+            "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= \
+             86400), or more than a week with periods of an hour or more.",
         ));
     }
     let operator = request.comparison_operator();
     let comparison = Comparison::parse(operator).ok_or_else(|| {
         invalid(format!(
-            "ComparisonOperator {operator:?} is not supported: GreaterThanOrEqualToThreshold, GreaterThanThreshold, \
-             LessThanThreshold and LessThanOrEqualToThreshold are."
+            "ComparisonOperator {operator:?} is not supported: use GreaterThanOrEqualToThreshold, \
+             GreaterThanThreshold, LessThanThreshold or LessThanOrEqualToThreshold."
         ))
     })?;
     let text = request.treat_missing_data();
     let missing = Missing::parse(text).ok_or_else(|| {
-        invalid(format!("TreatMissingData is breaching, notBreaching, ignore or missing, not {text:?}."))
+        invalid(format!("TreatMissingData must be breaching, notBreaching, ignore or missing, not {text:?}."))
     })?;
     let threshold = request
         .threshold
@@ -245,12 +249,14 @@ fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), Ap
     let given = match (request.statistic.as_deref(), request.extended_statistic.as_deref()) {
         (Some(given), None) | (None, Some(given)) => given,
         (None, None) => return Err(missing("Statistic")),
-        (Some(_), Some(_)) => return Err(combination("An alarm has either Statistic or ExtendedStatistic.")),
+        (Some(_), Some(_)) => {
+            return Err(combination("An alarm must have either Statistic or ExtendedStatistic."));
+        }
     };
     let statistic: Statistic = given.parse().map_err(|error: NoStatistic| invalid(error.to_string()))?;
     if statistic.percent().is_some() != request.extended_statistic.is_some() {
         return Err(invalid(format!(
-            "Percentiles are an ExtendedStatistic, and others a Statistic: {given}."
+            "Use ExtendedStatistic for percentiles and Statistic for other statistics: {given}."
         )));
     }
     let period = query::period(request.period.ok_or_else(|| missing("Period"))?).map_err(invalid)?;
@@ -268,19 +274,20 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiE
         || !request.dimensions.is_empty();
     if is_given {
         return Err(combination(
-            "An alarm has either Metrics, or MetricName, Namespace, Dimensions, Period, Unit and Statistic.",
+            "An alarm must have either Metrics, or MetricName, Namespace, Dimensions, Period, Unit and \
+             Statistic.",
         ));
     }
     if request.metrics.len() > QUERIES {
-        return Err(invalid(format!("Metrics has at most {QUERIES} elements.")));
+        return Err(invalid(format!("Metrics can have at most {QUERIES} elements.")));
     }
     let queries = query::parse(&request.metrics).map_err(invalid)?;
     if queries.iter().filter(|query| query.is_returned).count() != 1 {
-        return Err(invalid("Exactly one element of Metrics has ReturnData as true."));
+        return Err(invalid("Exactly one element of Metrics must have ReturnData set to true."));
     }
     let periods =
         request.metrics.iter().filter_map(|query| query.metric_stat.as_ref()?.period.or(query.period));
-    let seconds = periods.max().ok_or_else(|| invalid("Metrics has at least one metric."))?;
+    let seconds = periods.max().ok_or_else(|| invalid("Metrics must contain at least one metric."))?;
     let queries = request.metrics.iter().cloned().map(Wire::new).collect();
     Ok((Figures::Math(queries), query::period(seconds).map_err(invalid)?))
 }
@@ -289,7 +296,7 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiE
 pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Option<Command>), ApiError> {
     let found = found(&request.alarm_names, view)?;
     if found.iter().filter(|alarm| alarm.is_composite()).count() > 1 {
-        return Err(invalid("One call deletes at most one composite alarm."));
+        return Err(invalid("One request can delete at most one composite alarm."));
     }
     let names: Vec<String> = found.iter().map(|alarm| alarm.name.clone()).collect();
     let parents = view.cloudwatch().alarms().filter(|alarm| !names.contains(&alarm.name));
@@ -307,7 +314,7 @@ pub fn delete(request: &pb::DeleteAlarmsRequest, view: &State) -> Result<((), Op
 
 fn found<'a>(names: &[String], view: &'a State) -> Result<Vec<&'a Alarm>, ApiError> {
     if names.is_empty() || names.len() > NAMES {
-        return Err(invalid(format!("AlarmNames has 1 to {NAMES} elements.")));
+        return Err(invalid(format!("AlarmNames must have 1 to {NAMES} elements.")));
     }
     Ok(names.iter().filter_map(|name| view.cloudwatch().alarm(name)).collect())
 }
@@ -333,14 +340,14 @@ pub fn set_state(
     let name = request.alarm_name();
     let alarm = view.cloudwatch().alarm(name).ok_or_else(|| no_alarm(name))?;
     let state = AlarmState::parse(request.state_value())
-        .ok_or_else(|| invalid("StateValue is OK, ALARM or INSUFFICIENT_DATA."))?;
+        .ok_or_else(|| invalid("StateValue must be OK, ALARM or INSUFFICIENT_DATA."))?;
     if request.state_reason().is_empty() || request.state_reason().chars().count() > REASON_LENGTH {
-        return Err(invalid(format!("StateReason has 1 to {REASON_LENGTH} characters.")));
+        return Err(invalid(format!("StateReason must have 1 to {REASON_LENGTH} characters.")));
     }
     let evidence: serde_json::Value = match request.state_reason_data() {
         "" => serde_json::Value::Null,
         text => serde_json::from_str(text).map_err(|error| {
-            ApiError::new(Exception::InvalidFormat, format!("StateReasonData is no JSON: {error}"))
+            ApiError::new(Exception::InvalidFormat, format!("StateReasonData is not valid JSON: {error}"))
         })?,
     };
     let recent =
@@ -365,7 +372,7 @@ fn no_alarm(name: &str) -> ApiError {
 pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
     let known = tagged(arn, view)?;
     let changed = tag::update(known.tags(), tags(put)?, remove, |_| {
-        invalid(format!("An alarm has at most {TAGS_PER_RESOURCE} tags."))
+        invalid(format!("An alarm can have at most {TAGS_PER_RESOURCE} tags."))
     })?;
     let command = match known {
         Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_of(known) }),

@@ -38,7 +38,7 @@ pub fn alarms(
         "" => None,
         text => Some(
             AlarmState::parse(text)
-                .ok_or_else(|| invalid("StateValue is OK, ALARM or INSUFFICIENT_DATA."))?,
+                .ok_or_else(|| invalid("StateValue must be OK, ALARM or INSUFFICIENT_DATA."))?,
         ),
     };
     let has_action = |alarm: &Alarm| {
@@ -84,7 +84,7 @@ fn family(request: &pb::DescribeAlarmsRequest, view: &State) -> Result<Option<Ve
             let parents = view.cloudwatch().alarms().filter(is_parent);
             Ok(Some(parents.map(|alarm| alarm.name.clone()).collect()))
         }
-        _ => Err(invalid("Either ChildrenOfAlarmName or ParentsOfAlarmName can be given.")),
+        _ => Err(invalid("ChildrenOfAlarmName and ParentsOfAlarmName cannot both be specified.")),
     }
 }
 
@@ -273,7 +273,7 @@ pub fn history(
         "TimestampAscending" => Order::Ascending,
         other => {
             return Err(invalid(format!(
-                "ScanBy is TimestampDescending or TimestampAscending, not {other:?}."
+                "ScanBy must be TimestampDescending or TimestampAscending, not {other:?}."
             )));
         }
     };

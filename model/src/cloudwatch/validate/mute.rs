@@ -26,34 +26,37 @@ const LONGEST: Duration = Duration::from_secs(15 * 24 * 3_600);
 pub fn put(request: &pb::PutAlarmMuteRuleRequest, view: &State, admission: &mut Admission) -> Accepted<()> {
     let name = request.name().to_owned();
     if name.is_empty() || name.chars().count() > NAME_LENGTH || name.chars().any(char::is_control) {
-        return Err(invalid(format!("Name has 1 to {NAME_LENGTH} characters: {name:?}.")));
+        return Err(invalid(format!("Name must have 1 to {NAME_LENGTH} characters: {name:?}.")));
     }
     if request.description().chars().count() > DESCRIPTION_LENGTH {
-        return Err(invalid(format!("Description has at most {DESCRIPTION_LENGTH} characters.")));
+        return Err(invalid(format!("Description can have at most {DESCRIPTION_LENGTH} characters.")));
     }
     let schedule = request.rule.as_ref().and_then(|rule| rule.schedule.as_ref());
     let schedule = schedule.ok_or_else(|| missing("Rule.Schedule"))?;
     Schedule::parse_mute(schedule.expression(), schedule.timezone())
         .map_err(|mistake| invalid(mistake.to_string()))?;
     length(schedule.duration()).filter(|length| *length <= LONGEST).ok_or_else(|| {
-        invalid(format!("Duration is from PT1M to P15D, such as P2DT12H, and not {:?}.", schedule.duration()))
+        invalid(format!(
+            "Duration must be between PT1M and P15D, such as P2DT12H, not {:?}.",
+            schedule.duration()
+        ))
     })?;
     let alarms = request.mute_targets.as_ref().map(|targets| targets.alarm_names.clone()).unwrap_or_default();
     if alarms.len() > ALARMS_OF_A_RULE {
-        return Err(invalid(format!("A rule mutes at most {ALARMS_OF_A_RULE} alarms.")));
+        return Err(invalid(format!("A rule can mute at most {ALARMS_OF_A_RULE} alarms.")));
     }
     if let Some(unknown) = alarms.iter().find(|alarm| view.cloudwatch().alarm(alarm).is_none()) {
-        return Err(invalid(format!("There is no alarm {unknown}, which MuteTargets names.")));
+        return Err(invalid(format!("The alarm {unknown} in MuteTargets does not exist.")));
     }
     let known = view.cloudwatch().mutes().find(|rule| rule.name == name);
     if known.is_none() && view.cloudwatch().mutes().count() >= MUTE_RULES {
-        let text = format!("There are {MUTE_RULES} mute rules already, which is the limit.");
+        let text = format!("The limit of {MUTE_RULES} mute rules is reached.");
         return Err(ApiError::new(Exception::AlarmLimitExceeded, text));
     }
     let time = |given: &Option<_>| given.as_ref().map(Timestamp::from_message);
     let (start, end) = (time(&request.start_date), time(&request.expire_date));
     if start.zip(end).is_some_and(|(start, end)| end <= start) {
-        return Err(invalid("ExpireDate is after StartDate."));
+        return Err(invalid("ExpireDate must be after StartDate."));
     }
     let rule = MuteRule {
         name,
@@ -114,7 +117,7 @@ pub fn list(
 ) -> Result<Page<pb::AlarmMuteRuleSummary>, ApiError> {
     let statuses = ["SCHEDULED", "ACTIVE", "EXPIRED"];
     if let Some(wrong) = request.statuses.iter().find(|status| !statuses.contains(&status.as_str())) {
-        return Err(invalid(format!("Statuses are {}, and not {wrong:?}.", statuses.join(", "))));
+        return Err(invalid(format!("Statuses must be among {}, not {wrong:?}.", statuses.join(", "))));
     }
     let is_asked = |rule: &&MuteRule| {
         (request.alarm_name().is_empty() || rule.alarms.iter().any(|alarm| alarm == request.alarm_name()))

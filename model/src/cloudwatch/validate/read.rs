@@ -41,7 +41,7 @@ pub fn figures(
     range.from = range.from.max(now.minus(KEPT));
     range.until = range.until.min(now.plus(KEPT));
     if request.metric_data_queries.is_empty() || request.metric_data_queries.len() > METRIC_QUERIES {
-        return Err(invalid(format!("MetricDataQueries has 1 to {METRIC_QUERIES} elements.")));
+        return Err(invalid(format!("MetricDataQueries must have 1 to {METRIC_QUERIES} elements.")));
     }
     let queries = query::parse(&request.metric_data_queries).map_err(invalid)?;
     let scan = match request.scan_by() {
@@ -49,7 +49,7 @@ pub fn figures(
         "TimestampAscending" => Scan::Ascending,
         other => {
             return Err(invalid(format!(
-                "ScanBy is TimestampDescending or TimestampAscending, not {other:?}."
+                "ScanBy must be TimestampDescending or TimestampAscending, not {other:?}."
             )));
         }
     };
@@ -61,7 +61,10 @@ pub fn figures(
     let cursor = match request.next_token() {
         "" => None,
         token => Some(Cursor::parse(token).ok_or_else(|| {
-            ApiError::new(Exception::InvalidNextToken, "Invalid NextToken. Use that of the previous page.")
+            ApiError::new(
+                Exception::InvalidNextToken,
+                "Invalid NextToken. Use the token from the previous page.",
+            )
         })?),
     };
     let pages = Pages { queries: &queries, source, range, scan, size, budget: POINTS_PER_REQUEST };
@@ -69,7 +72,7 @@ pub fn figures(
     let mut messages = Vec::new();
     for id in page.cut {
         let text =
-            format!("The search of {id} found more than {MOST} metrics: the first {MOST} are looked at.");
+            format!("The search of {id} found more than {MOST} metrics: only the first {MOST} are used.");
         messages.push(message("MaxMetricsExceeded", text));
     }
     Ok(pb::GetMetricDataResponse {

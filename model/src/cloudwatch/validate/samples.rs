@@ -48,7 +48,9 @@ pub fn put(
         return Err(missing("Namespace"));
     }
     if is_built_in(namespace) {
-        return Err(invalid(format!("The namespace {namespace} is not for metrics of one's own.")));
+        return Err(invalid(format!(
+            "The namespace {namespace} is reserved and cannot be used for custom metrics."
+        )));
     }
     if !request.entity_metric_data.is_empty() {
         return Err(invalid("EntityMetricData is not supported: send MetricData."));
@@ -58,7 +60,7 @@ pub fn put(
     }
     if request.metric_data.len() > MOST {
         return Err(invalid(format!(
-            "MetricData has at most {MOST} elements, not {}.",
+            "MetricData can have at most {MOST} elements, not {}.",
             request.metric_data.len()
         )));
     }
@@ -84,7 +86,7 @@ fn read(namespace: &str, datum: &pb::MetricDatum, now: Timestamp) -> Result<Datu
         )));
     }
     if datum.storage_resolution.is_some_and(|seconds| seconds != 1 && seconds != 60) {
-        return Err(invalid("StorageResolution is 1 or 60."));
+        return Err(invalid("StorageResolution must be 1 or 60."));
     }
     let unit = if datum.unit().is_empty() { "None" } else { datum.unit() };
     Ok(Datum {
@@ -104,7 +106,7 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
         (None, None, values @ [_, ..]) => {
             if values.len() > VALUES || (!datum.counts.is_empty() && datum.counts.len() != values.len()) {
                 return Err(invalid(format!(
-                    "{name} has at most {VALUES} Values, and as many Counts as Values, or none."
+                    "{name} can have at most {VALUES} Values; Counts, if specified, must have the same length."
                 )));
             }
             let count = |at: usize| datum.counts.get(at).copied().unwrap_or(1.0);
@@ -112,11 +114,17 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
             each.reduce(Stats::and).unwrap_or_default()
         }
         (None, None, []) => return Err(missing("Value, StatisticValues or Values")),
-        _ => return Err(combination(format!("{name} has either a Value, StatisticValues or Values."))),
+        _ => {
+            return Err(combination(format!(
+                "{name} must have exactly one of Value, StatisticValues and Values."
+            )));
+        }
     };
     let is_allowed = |value: f64| value.is_finite() && value.abs() <= HIGHEST;
     if ![stats.count, stats.sum, stats.min, stats.max].into_iter().all(is_allowed) || stats.count <= 0.0 {
-        return Err(invalid(format!("A value of {name} is no number, too high, or stands for no sample.")));
+        return Err(invalid(format!(
+            "A value of {name} is not a number, is out of range, or has no positive sample count."
+        )));
     }
     Ok(stats)
 }
@@ -124,7 +132,7 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
 /// ListMetrics.
 pub fn list(request: &pb::ListMetricsRequest, source: &dyn Source) -> Result<Page<pb::Metric>, ApiError> {
     if request.recently_active.as_deref().is_some_and(|recently| recently != "PT3H") {
-        return Err(invalid("RecentlyActive is PT3H."));
+        return Err(invalid("RecentlyActive must be PT3H."));
     }
     let has_all = |metric: &Metric| {
         request.dimensions.iter().all(|filter| {

@@ -46,15 +46,17 @@ fn text(members: &Map<String, Value>, name: &str) -> Result<String, ApiError> {
 /// Reads a file, as JSON.
 pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
     let document: Value = serde_json::from_str(content).map_err(wrong)?;
-    let document = document.as_object().ok_or_else(|| wrong("it is no object"))?;
+    let document = document.as_object().ok_or_else(|| wrong("it is not an object"))?;
     let resources = get(document, "Resources").and_then(Value::as_array).map(Vec::as_slice);
     let resource = match resources {
         Some([Value::Object(resource)]) if resource.len() == 1 => resource.values().next(),
         _ => None,
     };
-    let resource = resource.and_then(Value::as_object).ok_or_else(|| wrong("Resources has one service"))?;
+    let resource = resource
+        .and_then(Value::as_object)
+        .ok_or_else(|| wrong("Resources must have exactly one service"))?;
     if text(resource, "Type")? != "AWS::ECS::Service" {
-        return Err(wrong("the Type of its resource is AWS::ECS::Service"));
+        return Err(wrong("the Type of its resource must be AWS::ECS::Service"));
     }
     let properties = get(resource, "Properties")
         .and_then(Value::as_object)
@@ -72,8 +74,10 @@ pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
         for (event, function) in hook.as_object().into_iter().flatten() {
             let stage = EVENTS.iter().find(|(name, _)| event.eq_ignore_ascii_case(name));
             let (_, stage) =
-                stage.ok_or_else(|| wrong(format_args!("{event} is no lifecycle event of ECS")))?;
-            let function = function.as_str().ok_or_else(|| wrong(format_args!("{event} names nobody")))?;
+                stage.ok_or_else(|| wrong(format_args!("{event} is not an ECS lifecycle event")))?;
+            let function = function
+                .as_str()
+                .ok_or_else(|| wrong(format_args!("the hook for {event} must be a string")))?;
             hooks.push((*stage, function.to_owned()));
         }
     }
@@ -105,7 +109,7 @@ mod tests {
             ("AWS::ECS::Service", "AWS::Lambda::Function", "the Type"),
             ("taskDefinition", "task", "not supported"),
             ("containerPort", "port", "ContainerPort is missing"),
-            ("BeforeAllowTraffic", "BeforeLunch", "BeforeLunch is no lifecycle event"),
+            ("BeforeAllowTraffic", "BeforeLunch", "BeforeLunch is not an ECS lifecycle event"),
             ("{\"version\"", "[\"version\"", "not valid"),
         ] {
             let reason = parse(&file.replace(from, to)).expect_err(to).message;

@@ -31,8 +31,9 @@ impl Strategy {
         let mut configuration = ecs::DeploymentConfiguration::default();
         let lost = || {
             let text = format!(
-                "No Deployment Configuration found for name: {name}. There are {AT_ONCE}, CodeDeployDefault.ECSLinear10PercentEvery1Minutes \
-                 and 3Minutes, CodeDeployDefault.ECSCanary10Percent5Minutes and 15Minutes."
+                "No Deployment Configuration found for name: {name}. Available: {AT_ONCE}, \
+                 CodeDeployDefault.ECSLinear10PercentEvery1Minutes and 3Minutes, \
+                 CodeDeployDefault.ECSCanary10Percent5Minutes and 15Minutes."
             );
             error(Exception::DeploymentConfigNotFound, text)
         };
@@ -67,7 +68,9 @@ pub(super) fn pair(
 ) -> Result<(String, ecs::AdvancedConfiguration), ApiError> {
     let pairs = spec.load_balancer_info.as_ref().map(|given| given.target_group_pair_info_list.as_slice());
     let Some([pair]) = pairs else {
-        return Err(ApiError::invalid("loadBalancerInfo has one element in targetGroupPairInfoList."));
+        return Err(ApiError::invalid(
+            "loadBalancerInfo must have exactly one element in targetGroupPairInfoList.",
+        ));
     };
     let arn = |given: &pb::TargetGroupInfo| {
         let found = view.elb().groups().find(|group| group.name == given.name());
@@ -75,7 +78,9 @@ pub(super) fn pair(
         found.ok_or_else(|| ApiError::invalid(format!("There is no target group {}.", given.name())))
     };
     let [one, other] = pair.target_groups.as_slice() else {
-        return Err(ApiError::invalid("targetGroups of targetGroupPairInfoList has two target groups."));
+        return Err(ApiError::invalid(
+            "targetGroups of targetGroupPairInfoList must have two target groups.",
+        ));
     };
     let (one, other) = (arn(one)?, arn(other)?);
     let rule = |route: Option<&pb::TrafficRoute>, what: &str| {
@@ -83,7 +88,7 @@ pub(super) fn pair(
         let Some(listener) = listener else { return Ok(None) };
         weight::rule_between(view, listener, [&one, &other]).map(Some).ok_or_else(|| {
             ApiError::invalid(format!(
-                "No rule of the listener {listener}, which {what} names, forwards to one of the two target groups alone."
+                "No rule of the listener {listener} in {what} forwards to exactly one of the two target groups."
             ))
         })
     };
@@ -91,7 +96,8 @@ pub(super) fn pair(
     let advanced = ecs::AdvancedConfiguration {
         alternate_target_group_arn: Some(other.clone()),
         production_listener_rule: Some(
-            production.ok_or_else(|| ApiError::invalid("prodTrafficRoute names one listener."))?,
+            production
+                .ok_or_else(|| ApiError::invalid("prodTrafficRoute must specify exactly one listener."))?,
         ),
         test_listener_rule: rule(pair.test_traffic_route.as_ref(), "testTrafficRoute")?,
         role_arn: spec.service_role_arn.clone(),
@@ -111,7 +117,7 @@ pub fn create(
     let content =
         revision.and_then(|revision| revision.app_spec_content.as_ref().or(revision.string.as_ref()));
     let content = content.and_then(|content| content.content.as_deref());
-    let content = content.ok_or_else(|| unsupported("A revision that is no AppSpecContent"))?;
+    let content = content.ok_or_else(|| unsupported("A revision other than AppSpecContent"))?;
     let file = appspec::parse(content)?;
     let (target_group_arn, advanced) = pair(spec, view)?;
     let name = request.deployment_config_name.as_deref().unwrap_or_else(|| spec.deployment_config_name());
@@ -305,7 +311,7 @@ pub fn stop(request: &pb::StopDeploymentRequest, view: &State) -> Accepted<()> {
 pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<()> {
     let deployment = find(request.deployment_id(), view)?;
     if request.deployment_wait_type() == "TERMINATION_WAIT" {
-        return Err(unsupported("Ending the wait before the tasks stop that were replaced"));
+        return Err(unsupported("Skipping the termination wait time of the original tasks"));
     }
     let waits = record(deployment, view)
         .and_then(|record| record.hooks.iter().find(|run| run.status == HookStatus::AwaitingAction));

@@ -13,7 +13,7 @@ pub struct PublicKey([u8; 32]);
 
 /// The text is no key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no public key of WireGuard: 32 bytes in base64")]
+#[error("{text:?} is not a valid WireGuard public key: expected 32 bytes in base64")]
 pub struct ParsePublicKeyError {
     text: String,
 }

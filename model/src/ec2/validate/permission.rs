@@ -121,7 +121,7 @@ pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &Sta
 pub fn put_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
     let mut group = tagged(id, view)?.clone();
     group.tags = tag::update(&group.tags, given_tags(tags)?, &[], |_| {
-        let text = format!("A resource has at most {} tags.", tag::TAGS_PER_RESOURCE);
+        let text = format!("A resource can have at most {} tags.", tag::TAGS_PER_RESOURCE);
         ApiError::new(Exception::LimitExceeded, text)
     })?;
     Ok(next(group))
@@ -142,7 +142,10 @@ pub fn remove_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()
 pub fn tagged<'a>(id: &str, view: &'a State) -> Result<&'a SecurityGroup, ApiError> {
     let group = view.security_group(id).filter(|group| group.id == id);
     group.ok_or_else(|| {
-        let text = format!("The ID '{id}' is not valid: here only security groups have tags of EC2, and there is none of that id");
+        let text = format!(
+            "The ID '{id}' is not valid: EC2 tags are only supported on security groups, and no group has \
+             this ID"
+        );
         ApiError::new(Exception::TaggedNotFound, text)
     })
 }
@@ -219,7 +222,7 @@ fn rules(request: &pb::ChangeRulesRequest, view: &State) -> Result<Vec<SecurityG
             if let Some(account) = group.user_id.as_deref().filter(|account| *account != view.scope().account)
             {
                 return Err(ApiError::invalid(format!(
-                    "The account '{account}' is another: its groups are not known here"
+                    "Security groups of another account ('{account}') are not supported"
                 )));
             }
             let (id, name) = (group.group_id.as_deref(), group.group_name.as_deref());

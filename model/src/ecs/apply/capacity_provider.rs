@@ -13,7 +13,7 @@ pub(crate) fn put(context: &mut Context<'_>, provider: &CapacityProvider) -> Rep
 
 pub(crate) fn delete(context: &mut Context<'_>, name: &str) -> Reply {
     if let Some(cluster) = used_by(context.state, name) {
-        let text = format!("The capacity provider {name} came to be used by cluster {cluster} meanwhile.");
+        let text = format!("The capacity provider {name} is now in use by cluster {cluster}.");
         return Err(ApiError::invalid(text).into());
     }
     let removed = context.state.capacity_providers.remove(name);

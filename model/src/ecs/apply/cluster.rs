@@ -15,7 +15,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Rep
             return UNCHANGED;
         }
         let message = format!(
-            "This deployment is {}, the identity file is of {}.",
+            "This deployment is {}, but the identity file belongs to {}.",
             context.state.cluster_id, bootstrap.cluster_id
         );
         return Err(ApiError::client(message).into());

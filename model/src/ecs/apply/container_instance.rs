@@ -56,7 +56,7 @@ fn add(context: &mut Context<'_>, offer: &ContainerInstance) -> Reply {
 fn renew(context: &mut Context<'_>, known: &ContainerInstance, offer: &ContainerInstance) -> Reply {
     if known.status == InstanceStatus::Inactive {
         let message = format!(
-            "Container instance {} was deregistered; start its agent with an empty data directory to register it anew.",
+            "Container instance {} was deregistered; start its agent with an empty data directory to register it again.",
             known.id
         );
         return Err(ApiError::client(message).into());
@@ -238,7 +238,7 @@ pub(crate) fn put_attributes(context: &mut Context<'_>, puts: &[(InstanceId, Att
             after.put(name, value);
         }
         if after.len() > ATTRIBUTES_PER_INSTANCE {
-            let message = format!("At most {ATTRIBUTES_PER_INSTANCE} custom attributes fit on {id}.");
+            let message = format!("At most {ATTRIBUTES_PER_INSTANCE} custom attributes are allowed on {id}.");
             return Err(ApiError::new(Exception::AttributeLimitExceeded, message).into());
         }
     }

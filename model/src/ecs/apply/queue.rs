@@ -42,7 +42,7 @@ pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     let waiting = context.state.queued_in(cluster).count();
     if waiting + new.len() > QUEUED_TASKS {
         let message =
-            format!("The queue of cluster {cluster} has {waiting} tasks, and room for {QUEUED_TASKS}.");
+            format!("The queue of cluster {cluster} has {waiting} tasks; the limit is {QUEUED_TASKS}.");
         return Err(ApiError::new(Exception::LimitExceeded, message).into());
     }
     if new.is_empty() {

@@ -53,15 +53,15 @@ impl Decision {
     /// In one sentence.
     pub fn text(&self) -> String {
         match self.how {
-            How::Named => return "The instance was named by whoever started it.".to_owned(),
-            How::Daemon => return "A DAEMON service has a task on every instance.".to_owned(),
+            How::Named => return "The instance was specified in the request.".to_owned(),
+            How::Daemon => return "A DAEMON service runs a task on every instance.".to_owned(),
             How::Ranked => {}
         }
-        let mut text = format!("{} of {} instances could take it", self.fitting, self.asked);
+        let mut text = format!("{} of {} instances were eligible", self.fitting, self.asked);
         if !self.filtered.is_empty() {
             let others: Vec<String> =
                 self.filtered.iter().map(|(reason, count)| format!("{count}: {reason}")).collect();
-            text.push_str(&format!(" (of the others {})", others.join("; ")));
+            text.push_str(&format!(" (excluded: {})", others.join("; ")));
         }
         let terms: Vec<String> =
             self.terms.iter().map(|(strategy, value)| self.term(strategy, *value)).collect();
@@ -69,7 +69,9 @@ impl Decision {
             text.push_str(&format!("; chosen by {}", terms.join(", then ")));
         }
         if let Some(lender) = &self.lender {
-            text.push_str(&format!("; its own cluster has none, this one is of cluster {lender}"));
+            text.push_str(&format!(
+                "; its own cluster has no capacity, so it uses an instance of cluster {lender}"
+            ));
         }
         text.push('.');
         text
@@ -87,7 +89,7 @@ impl Decision {
                 format!("{strategy} ({value} {tasks} in {zone})")
             }
             Strategy::Spread(SpreadField::Attribute(_)) => {
-                format!("{strategy} ({value} {tasks} with its value)")
+                format!("{strategy} ({value} {tasks} with the same value)")
             }
             Strategy::Binpack(PackField::Cpu) => format!("{strategy} ({value} units free on it)"),
             Strategy::Binpack(PackField::Memory) => format!("{strategy} ({value} MiB free on it)"),
@@ -114,7 +116,7 @@ mod tests {
         };
         assert_eq!(
             chosen.text(),
-            "7 of 10 instances could take it (of the others 2: memory; 1: agent not connected); chosen by \
+            "7 of 10 instances were eligible (excluded: 2: memory; 1: agent not connected); chosen by \
              spread:attribute:ecs.availability-zone (2 tasks in b), then spread:instanceId (1 task on it)."
         );
         let packed = Decision { terms: vec![(Strategy::Binpack(PackField::Memory), 512)], ..chosen.clone() };
@@ -124,10 +126,10 @@ mod tests {
             packed.text()
         );
         let only = Decision { asked: 1, fitting: 1, filtered: Vec::new(), ..chosen };
-        assert_eq!(only.text(), "1 of 1 instances could take it.");
+        assert_eq!(only.text(), "1 of 1 instances were eligible.");
         let lent = Decision { lender: Some(ClusterName::new("pool")), ..only };
-        assert!(lent.text().ends_with("its own cluster has none, this one is of cluster pool."));
+        assert!(lent.text().ends_with("has no capacity, so it uses an instance of cluster pool."));
         assert!(Decision::given(How::Daemon, "a").text().contains("DAEMON"));
-        assert!(Decision::given(How::Named, "").text().contains("named"));
+        assert!(Decision::given(How::Named, "").text().contains("specified"));
     }
 }

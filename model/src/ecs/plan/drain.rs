@@ -88,7 +88,11 @@ fn stop_what_is_left(view: &State, instance: &ContainerInstance, standalone: boo
     };
     let left: Vec<&Task> = view.tasks_on(instance.id).map(AsRef::as_ref).filter(stops).collect();
     if !left.is_empty() {
-        plan.notes.push(format!("the deadline of {} has passed: {} tasks stop", instance.id, left.len()));
+        plan.notes.push(format!(
+            "the drain deadline of {} has passed: stopping {} tasks",
+            instance.id,
+            left.len()
+        ));
     }
     let reason = format!("The deadline to drain container instance {} has passed.", instance.id);
     plan.stop(view, &left, StopCode::ServiceSchedulerInitiated, &reason);
@@ -96,7 +100,7 @@ fn stop_what_is_left(view: &State, instance: &ContainerInstance, standalone: boo
 
 fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestamp) -> String {
     if !instance.connected {
-        return "its agent is not connected: nobody knows what became of it".to_owned();
+        return "its agent is not connected, so its status is unknown".to_owned();
     }
     if task.desired == DesiredStatus::Stopped {
         return "it is stopping".to_owned();
@@ -105,10 +109,10 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
         let at_deadline =
             instance.drain.as_ref().is_some_and(|drain| drain.stop_standalone && drain.deadline.is_some());
         let until = if at_deadline { "until it ends or the deadline passes" } else { "until it ends" };
-        return format!("no service wants it: it runs {until}");
+        return format!("it does not belong to a service and runs {until}");
     };
     if service.is_daemon() {
-        return "a task of a DAEMON service: it stops when all others have left".to_owned();
+        return "it is a DAEMON task and stops after all other tasks".to_owned();
     }
     if let Some(attachment) = task.scheduling.volumes.first() {
         return format!(
@@ -121,7 +125,7 @@ fn reason(view: &State, instance: &ContainerInstance, task: &Task, now: Timestam
     if let Some(until) = view.protected_until(task.id, now).filter(|_| is_replaced) {
         let seconds = until.since(now).as_secs();
         return format!(
-            "it is protected from scale-in for another {seconds} s, and its deployment may not stop it"
+            "it is protected from scale-in for another {seconds} s, so its deployment cannot stop it"
         );
     }
     of_service(view, service)
@@ -133,22 +137,22 @@ fn of_service(view: &State, service: &Service) -> String {
         return "its service is being deleted".to_owned();
     }
     if let Some(refused) = &service.refused {
-        return format!("its successor finds no place: {}", Refused::text(&refused.groups));
+        return format!("its replacement cannot be placed: {}", Refused::text(&refused.groups));
     }
     let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
     let coming = tasks.filter(|task| task.is_pending() && view.is_reachable(task)).count();
     let bounds = service.bounds;
     let (floor, ceiling) = (bounds.floor(service.desired_count), bounds.ceiling(service.desired_count));
     if coming > 0 {
-        return format!("{coming} tasks of its service are on their way to RUNNING");
+        return format!("{coming} tasks of its service are starting");
     }
     if floor >= service.desired_count && ceiling <= service.desired_count {
         return format!(
-            "its service may neither have fewer than {floor} healthy tasks nor more than {ceiling}: change its \
+            "its service must have at least {floor} healthy tasks and at most {ceiling} tasks: change its \
              deployment configuration"
         );
     }
-    format!("its successor is not healthy yet; its service keeps at least {floor} healthy tasks")
+    format!("its replacement is not healthy yet; its service requires at least {floor} healthy tasks")
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub fn plan(view: &State, silent: &BTreeMap<InstanceId, Duration>, now: Timestam
     let mut plan = Plan::default();
     if zones.values().all(|zone| zone.heard == 0) {
         if zones.values().any(|zone| !zone.silent.is_empty()) {
-            plan.notes.push("every connected instance is silent: nobody is declared lost".into());
+            plan.notes.push("all connected instances missed their heartbeats: none is declared lost".into());
             plan.wake_at(now.plus(policy.instance_lost_after));
         }
         return plan;
@@ -125,10 +125,12 @@ impl Zone {
             }
             allowed -= 1;
             plan.commands.push(Command::SetInstanceConnected { id, connected: false });
-            plan.notes.push(format!("instance {id} of zone {name:?} was silent for {silence:?}"));
+            plan.notes.push(format!("instance {id} in zone {name:?} sent no heartbeat for {silence:?}"));
             if slowed {
                 not_before = now.plus(lost_after);
-                plan.notes.push(format!("zone {name:?} is mostly gone: one instance per {lost_after:?}"));
+                plan.notes.push(format!(
+                    "most of zone {name:?} is unreachable: declaring one instance lost per {lost_after:?}"
+                ));
             }
         }
     }

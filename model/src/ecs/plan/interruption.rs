@@ -42,11 +42,11 @@ fn follow_hours(instance: &ContainerInstance, now: Timestamp, plan: &mut Plan) {
     match Interruption::of(instance) {
         None if !is_open => {
             let interruption = Interruption { since: now, by_hours: true };
-            plan.notes.push(format!("{}: {HOURS} are over", instance.id));
+            plan.notes.push(format!("{}: {HOURS} have ended", instance.id));
             plan.commands.push(Command::PutAttributes(vec![(instance.id, interruption.attributes())]));
         }
         Some(Interruption { by_hours: true, .. }) if is_open => {
-            plan.notes.push(format!("{}: {HOURS} have begun", instance.id));
+            plan.notes.push(format!("{}: {HOURS} have started", instance.id));
             plan.commands.push(Command::DeleteAttributes(vec![(instance.id, INTERRUPTED.to_owned())]));
         }
         _ => {}

@@ -174,7 +174,7 @@ impl<'a> Round<'a> {
         };
         let placings: Vec<Placing> = self.placed.into_iter().map(placing).collect();
         if !placings.is_empty() {
-            plan.notes.push(format!("{} tasks of the queue found a place", placings.len()));
+            plan.notes.push(format!("placed {} queued tasks", placings.len()));
             plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: self.claim }));
         }
         plan.commands.extend(expiries(&self.overdue, &mut self.kinds));

@@ -193,11 +193,11 @@ impl<'a> Examined<'a> {
             return held(why);
         }
         let Some((_, definition)) = running(self.view, service) else {
-            return held("its task definition is gone");
+            return held("its task definition no longer exists");
         };
         let tasks: Vec<&'a Task> = self.tasks();
         if !service.steady || service.deployments.len() != 1 || tasks.len() != self.wanted() {
-            return held("it is not steady");
+            return held("it is not in a steady state");
         }
         let spread = Spread::take(self.view, service, &tasks);
         if spread.is_even() {
@@ -207,17 +207,17 @@ impl<'a> Examined<'a> {
             && let Some(until) = self.unrest(&tasks).filter(|until| *until > self.now)
         {
             return Err(Held {
-                why: "it waits until all has been quiet for a while".to_owned(),
+                why: "it is waiting for a period without changes".to_owned(),
                 until: Some(until),
             });
         }
         let room = service.bounds.ceiling(service.desired_count).saturating_sub(service.desired_count);
         let share = (service.desired_count / 10).max(1);
         if budget == 0 {
-            return held("as many tasks of the cluster move already as may at a time");
+            return held("the cluster has reached its limit of concurrent task moves");
         }
         let moves = self.choose(definition, &tasks, spread, share.min(room).min(budget));
-        if moves.is_empty() { held("no task would be better off elsewhere where it fits") } else { Ok(moves) }
+        if moves.is_empty() { held("no possible move would improve the spread") } else { Ok(moves) }
     }
 
     fn wanted(&self) -> usize {
@@ -342,7 +342,7 @@ pub fn hindrance(service: &Service) -> Option<&'static str> {
     // Subnets are zones as well, and tasks are to be even among those that are named.
     let of_subnets = subnet::constraint(service.spec.network_configuration.as_ref());
     let mut given = service.placement.constraints.iter().filter(|one| Some(*one) != of_subnets.as_ref());
-    given.any(by_zone).then_some("a placement constraint names its zones")
+    given.any(by_zone).then_some("a placement constraint restricts its zones")
 }
 
 #[cfg(test)]

@@ -219,7 +219,9 @@ impl<'a> Round<'a, '_> {
             count -= waiting;
             self.plan.wake_at(at);
             if waiting > 0 {
-                self.plan.notes.push(format!("{waiting} tasks wait after {} crashes", self.primary.crashes));
+                self.plan
+                    .notes
+                    .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
                 if self.primary.crashes >= backoff::NOTABLE_CRASHES {
                     texts.push(events::crash_loop(self.service));
                 }
@@ -238,7 +240,9 @@ impl<'a> Round<'a, '_> {
             return Placed::default();
         }
         let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
-            self.plan.notes.push(format!("task definition {} is gone", self.primary.task_definition));
+            self.plan
+                .notes
+                .push(format!("task definition {} no longer exists", self.primary.task_definition));
             return Placed::default();
         };
         let leaving = census.not_staying();

@@ -91,7 +91,9 @@ fn set(name: Option<i32>, value: &str, principal: Option<String>, view: &State) 
     }
     if !rules.allowed.contains(&value) {
         let allowed = rules.allowed.join(", ");
-        return Err(ApiError::invalid(format!("The setting {name} takes {allowed}, not {value:?}.")));
+        return Err(ApiError::invalid(format!(
+            "The setting {name} must be one of {allowed}, not {value:?}."
+        )));
     }
     let shown = shown(setting, value, principal.as_deref(), view);
     let command = AccountSetting { principal, name: name.to_owned(), value: Some(value.to_owned()) };
@@ -113,9 +115,9 @@ fn principal(given: Option<&str>, view: &State, admission: &Admission) -> Result
         Some(rest) if rest == "root" || rest.starts_with("user/") || rest.starts_with("role/") => {
             Ok(arn.to_owned())
         }
-        _ => {
-            Err(ApiError::invalid(format!("Invalid principalArn: {arn} is no user or role of this account.")))
-        }
+        _ => Err(ApiError::invalid(format!(
+            "Invalid principalArn: {arn} is not a user or role of this account."
+        ))),
     }
 }
 

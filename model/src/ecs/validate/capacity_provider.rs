@@ -62,7 +62,7 @@ pub fn create(
     }
     check_cluster(request.cluster.as_deref(), view)?;
     if request.managed_instances_provider.is_some() {
-        return Err(unsupported("A capacity provider of managed instances"));
+        return Err(unsupported("A capacity provider for managed instances"));
     }
     let group = request.auto_scaling_group_provider.as_ref();
     let group = group.ok_or_else(|| ApiError::invalid("autoScalingGroupProvider can not be blank."))?;
@@ -88,7 +88,7 @@ pub fn update(request: &pb::UpdateCapacityProviderRequest, view: &State) -> Acce
     check_cluster(request.cluster.as_deref(), view)?;
     let mut provider = own(request.name(), view)?.clone();
     if request.managed_instances_provider.is_some() {
-        return Err(unsupported("A capacity provider of managed instances"));
+        return Err(unsupported("A capacity provider for managed instances"));
     }
     let update = request.auto_scaling_group_provider.as_ref();
     let update = update.ok_or_else(|| ApiError::invalid("autoScalingGroupProvider can not be blank."))?;
@@ -186,7 +186,7 @@ pub(super) fn providers(references: &[String], view: &State) -> Result<Vec<Strin
             return Err(ApiError::invalid(text));
         }
         if names.iter().any(|known| known == name) {
-            let text = format!("The capacity provider {name} is there more than once.");
+            let text = format!("The capacity provider {name} is specified more than once.");
             return Err(ApiError::invalid(text));
         }
         names.push(name.to_owned());

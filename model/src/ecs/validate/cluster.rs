@@ -158,11 +158,11 @@ fn settings(settings: &[pb::ClusterSetting]) -> Result<Vec<pb::ClusterSetting>, 
         let name = enums::member::<pb::ClusterSettingName>("settings.name", setting.name)?;
         let (known, message): (&[&str], _) = match name {
             Some(pb::ClusterSettingName::Isolation) => {
-                (&["shared", SANDBOX], "The setting berth.isolation takes shared or sandbox.")
+                (&["shared", SANDBOX], "The setting berth.isolation must be shared or sandbox.")
             }
             _ => (
                 &["enhanced", "enabled", "disabled"],
-                "The setting containerInsights takes enhanced, enabled or disabled.",
+                "The setting containerInsights must be enhanced, enabled or disabled.",
             ),
         };
         if name.is_none() || !known.contains(&setting.value()) {
@@ -205,15 +205,15 @@ fn kept_here(execute: &pb::ExecuteCommandConfiguration) -> Result<(), ApiError> 
     let refused = [
         (
             !execute.kms_key_id().is_empty(),
-            "kmsKeyId: there is no AWS KMS here; sessions are encrypted with TLS",
+            "kmsKeyId: AWS KMS is not supported; sessions are encrypted with TLS",
         ),
         (
             log.is_some_and(|log| !log.s3_bucket_name().is_empty()),
-            "logConfiguration.s3BucketName: there is no Amazon S3 here; name a cloudWatchLogGroupName",
+            "logConfiguration.s3BucketName: Amazon S3 is not supported; use cloudWatchLogGroupName",
         ),
         (
             log.is_some_and(pb::ExecuteCommandLogConfiguration::cloud_watch_encryption_enabled),
-            "logConfiguration.cloudWatchEncryptionEnabled: there is no AWS KMS here to encrypt log groups with",
+            "logConfiguration.cloudWatchEncryptionEnabled: encrypting log groups with AWS KMS is not supported",
         ),
     ];
     match refused.into_iter().find(|(is_given, _)| *is_given) {

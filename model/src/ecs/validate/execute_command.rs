@@ -77,7 +77,7 @@ pub fn place(
         return Err(ApiError::invalid(NOT_ENABLED));
     }
     if !view.instance(task.instance).is_some_and(|instance| instance.has_agent()) {
-        return Err(ApiError::new(Exception::TargetNotConnected, "The agent of the task is not connected."));
+        return Err(ApiError::new(Exception::TargetNotConnected, "The task's agent is not connected."));
     }
     Ok(Place { task: id, instance: task.instance, container: container.name().to_owned() })
 }

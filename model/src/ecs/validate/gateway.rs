@@ -41,10 +41,10 @@ pub fn create(
         if !gateway.token.is_empty() && known.token == gateway.token {
             return Ok((gateway.name, None));
         }
-        return Err(ApiError::invalid(format!("A gateway with the name {} exists already.", gateway.name)));
+        return Err(ApiError::invalid(format!("A gateway with the name {} already exists.", gateway.name)));
     }
     if view.gateways().gateways().count() >= GATEWAYS {
-        let text = format!("There are {GATEWAYS} gateways already, which is the limit.");
+        let text = format!("The limit of {GATEWAYS} gateways is reached.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
     try_out(&gateway, view, admission)?;
@@ -104,7 +104,7 @@ fn configuration(
     let address_type =
         enums::member::<pb::GatewayElbIpAddressType>("ipAddressType", network.ip_address_type)?;
     if address_type.is_some_and(|kind| kind != pb::GatewayElbIpAddressType::Ipv4) {
-        return Err(unsupported("A gateway with another ipAddressType than ipv4"));
+        return Err(unsupported("A gateway with an ipAddressType other than ipv4"));
     }
     network.ip_address_type = Some(pb::GatewayElbIpAddressType::Ipv4.into());
     let scheme = enums::member::<pb::GatewayElbScheme>("scheme", given.scheme)?;
@@ -117,7 +117,7 @@ fn configuration(
     let port = if protocol == pb::GatewayAlbProtocol::Https { TLS_PORT } else { PLAIN_PORT };
     let most = given.max_alb_count.unwrap_or(1);
     if most < 1 {
-        return Err(ApiError::invalid(format!("maxAlbCount has to be at least 1, is {most}.")));
+        return Err(ApiError::invalid(format!("maxAlbCount must be at least 1, is {most}.")));
     }
     enums::member::<pb::GatewayAlbDesyncMitigationMode>("httpDesync", given.http_desync)?;
     Ok(pb::DescribeGatewayAlbConfiguration {

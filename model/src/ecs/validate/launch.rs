@@ -135,13 +135,14 @@ fn platform_version<'a>(
     let given = given.unwrap_or(fargate::LATEST);
     if !PLATFORM_VERSIONS.contains(&given) {
         let there = PLATFORM_VERSIONS.join(", ");
-        let message = format!("The platform version {given} does not exist; there are {there}.");
+        let message = format!("The platform version {given} does not exist; available versions: {there}.");
         return Err(ApiError::new(Exception::PlatformUnknown, message));
     }
     match newer_than_old(definition).filter(|_| given == OLD_VERSION) {
         None => Ok(given),
         Some(what) => {
-            let message = format!("The platform version {given} has no {what}; {} has.", fargate::LATEST);
+            let message =
+                format!("The platform version {given} does not support {what}; use {}.", fargate::LATEST);
             Err(ApiError::new(Exception::PlatformTaskDefinitionIncompatibility, message))
         }
     }

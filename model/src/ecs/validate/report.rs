@@ -27,9 +27,9 @@ pub struct Malformed {
 /// The report of one task.
 pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, Malformed> {
     let malformed = |problem: String| Malformed { task: report.task_id.clone(), problem };
-    let task = report.task_id.parse().map_err(|_| malformed("its id is not one".into()))?;
+    let task = report.task_id.parse().map_err(|_| malformed("its id is invalid".into()))?;
     if report.version == 0 {
-        return Err(malformed("its version is 0, and versions count from 1".into()));
+        return Err(malformed("its version is 0, but versions start at 1".into()));
     }
     let last_status = TaskStatus::parse(&report.last_status)
         .ok_or_else(|| malformed(format!("unknown status {:?}", report.last_status)))?;
@@ -54,7 +54,7 @@ pub fn observed(report: &agent::TaskReport) -> Result<TaskReport, Malformed> {
 
 fn address(report: &agent::TaskReport) -> Result<Option<Ipv4Addr>, String> {
     let text = Some(&report.address).filter(|text| !text.is_empty());
-    text.map(|text| text.parse().map_err(|_| format!("{text:?} is no address"))).transpose()
+    text.map(|text| text.parse().map_err(|_| format!("{text:?} is not a valid address"))).transpose()
 }
 
 /// Why it stopped. It was seen when the task began to stop or, failing that, when it was over.
@@ -143,7 +143,7 @@ fn ports(container: &str, binding: &pb::NetworkBinding) -> Result<(u16, u16, u16
     let (inside, outside) = (range(inside)?, range(outside)?);
     if inside.further() != outside.further() {
         return Err(format!(
-            "port ranges {inside} and {outside} of container {container:?} are not equally long"
+            "port ranges {inside} and {outside} of container {container:?} differ in length"
         ));
     }
     Ok((inside.first(), outside.first(), inside.further()))

@@ -150,7 +150,7 @@ pub fn go_on(
     let run = deployment.hooks.iter().find(|run| run.id == hook);
     let run = run.ok_or_else(|| ApiError::invalid(format!("The service deployment has no hook {hook}.")))?;
     if run.status != HookStatus::AwaitingAction {
-        return Err(ApiError::invalid(format!("The hook {hook} does not wait for an action.")));
+        return Err(ApiError::invalid(format!("The hook {hook} is not awaiting an action.")));
     }
     let command = ContinueServiceDeployment { key: key.clone(), id, hook, action };
     Ok(((key, id), Command::ContinueServiceDeployment(command)))
@@ -187,12 +187,13 @@ pub fn roll_back(
     };
     let definition = view.task_definition(&revision.task_definition);
     if definition.is_none() {
-        let message = format!("The task definition {} of the revision is gone.", revision.task_definition);
+        let message =
+            format!("The task definition {} of the revision no longer exists.", revision.task_definition);
         return Err(ApiError::client(message));
     }
     let mut groups = revision.spec.load_balancers.iter().map(pb::LoadBalancer::target_group_arn);
     if let Some(lost) = groups.find(|arn| view.elb().group(arn, view.scope()).is_none()) {
-        return Err(ApiError::client(format!("The target group {lost} of the revision is gone.")));
+        return Err(ApiError::client(format!("The target group {lost} of the revision no longer exists.")));
     }
     let record = NewRecord { id: admission.ids.service_deployment(), images: revision.images.clone() };
     let key = service.key.clone();

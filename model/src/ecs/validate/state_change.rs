@@ -85,5 +85,5 @@ fn no_attachments(attachments: &[pb::AttachmentStateChange]) -> Result<(), ApiEr
 }
 
 fn news() -> ApiError {
-    unsupported("A state change that does not come through the session of the task's agent")
+    unsupported("A state change from outside the session of the task's agent")
 }

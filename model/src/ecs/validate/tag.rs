@@ -115,13 +115,13 @@ fn definition(arn: &str, view: &State) -> Result<Option<TaskDefinitionKey>, ApiE
 
 fn malformed(arn: &str) -> ApiError {
     ApiError::invalid(format!(
-        "Invalid parameter at 'resourceArn': {arn} is not the ARN of a resource with tags."
+        "Invalid parameter at 'resourceArn': {arn} is not the ARN of a taggable resource."
     ))
 }
 
 /// ECS's own words begin the same.
 fn old_format(arn: &str) -> ApiError {
     ApiError::invalid(format!(
-        "Long arn format must be used for tagging operations: {arn} does not say in which cluster it is."
+        "Long arn format must be used for tagging operations: {arn} does not include the cluster name."
     ))
 }

@@ -34,7 +34,7 @@ pub fn find_even_stopped<'a>(
 }
 
 fn missing(container_instance: &str, task: &str) -> ApiError {
-    let text = format!("Task {task} does not run on container instance {container_instance}.");
+    let text = format!("Task {task} is not running on container instance {container_instance}.");
     ApiError::new(Exception::ResourceNotFound, text)
 }
 

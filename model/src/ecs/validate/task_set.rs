@@ -126,7 +126,8 @@ fn find<'a>(cluster: Option<&str>, service: Option<&str>, view: &'a State) -> Re
     }
     if service.controller != Controller::External {
         return Err(ApiError::invalid(
-            "Task sets are of services with the EXTERNAL deployment controller. The deployment controller is ECS.",
+            "Task sets require a service with the EXTERNAL deployment controller. The deployment controller \
+             is ECS.",
         ));
     }
     Ok(service)

@@ -50,7 +50,8 @@ pub fn plan(view: &State, proxies: &[Live]) -> Plan {
         moves.push((address, live.holder()));
     }
     if !moves.is_empty() {
-        let told = |(address, holder): &(Ipv4Addr, Holder)| format!("{address} goes to {}", holder.host);
+        let told =
+            |(address, holder): &(Ipv4Addr, Holder)| format!("{address} is assigned to {}", holder.host);
         plan.notes.extend(moves.iter().map(told));
         plan.commands.push(Command::Elb(elbv2::Command::HoldAddresses(moves)));
     }

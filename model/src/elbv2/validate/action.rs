@@ -40,7 +40,8 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
         }
         _ => {
             return Err(ApiError::invalid(
-                "Exactly one action that says where requests go must be specified, after at most one of type jwt-validation",
+                "Exactly one forward, redirect or fixed-response action must be specified, after at most \
+                 one of type jwt-validation",
             ));
         }
     };
@@ -52,7 +53,8 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
         "redirect" => redirect(action),
         "fixed-response" => fixed_response(action),
         other => Err(ApiError::invalid(format!(
-            "Action type '{other}' must be one of forward, redirect, fixed-response, and jwt-validation before one of them"
+            "Action type '{other}' must be one of forward, redirect and fixed-response, optionally preceded \
+             by jwt-validation"
         ))),
     };
     let parsed = pb::Action { r#type: action.r#type.clone(), order: action.order, ..parsed? };
@@ -127,8 +129,8 @@ fn forward(action: &pb::Action, protocol: &str, view: &State) -> Result<pb::Acti
     }
     let stickiness = stickiness(action)?;
     if tuples.len() > 1 && is_one_sticky && !PASSED_ON.contains(&protocol) && stickiness.is_none() {
-        let text = "You must enable target group stickiness on this rule, because a target group has stickiness enabled: \
-                    each request could go to another group otherwise";
+        let text = "You must enable target group stickiness on this rule, because a target group has stickiness \
+             enabled: otherwise each request could go to a different group";
         return Err(ApiError::new(Exception::InvalidLoadBalancerAction, text));
     }
     let alone = tuples.first().filter(|_| tuples.len() == 1);
@@ -172,7 +174,8 @@ fn redirect(action: &pb::Action) -> Result<pb::Action, ApiError> {
         let is_plain = text.bytes().all(|byte| (0x21..=0x7e).contains(&byte));
         if !is_plain || text.len() > PART_LENGTH || (what == "path" && !text.starts_with('/')) {
             return Err(ApiError::invalid(format!(
-                "Redirect {what} '{text}' must have at most {PART_LENGTH} printable characters, and a path begins with '/'"
+                "Redirect {what} '{text}' must have at most {PART_LENGTH} printable characters, and a path \
+                 must begin with '/'"
             )));
         }
     }
@@ -204,7 +207,7 @@ fn fixed_response(action: &pb::Action) -> Result<pb::Action, ApiError> {
         return Err(ApiError::invalid(text));
     }
     if config.message_body().len() > BODY_LENGTH {
-        return Err(ApiError::invalid(format!("A message body has at most {BODY_LENGTH} bytes")));
+        return Err(ApiError::invalid(format!("A message body can have at most {BODY_LENGTH} bytes")));
     }
     Ok(pb::Action { fixed_response_config: Some(config), ..pb::Action::default() })
 }

@@ -74,8 +74,8 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
             let name = config.http_header_name();
             if !is_token(name) || name.eq_ignore_ascii_case("host") {
                 return Err(ApiError::invalid(format!(
-                    "HTTP header name '{name}' must be that of a header, have at most {NAME_LENGTH} characters, and not be \
-                     Host, for which there is host-header"
+                    "HTTP header name '{name}' must be a valid header name of at most {NAME_LENGTH} \
+                     characters; for Host, use host-header"
                 )));
             }
             let expressions = if config.regex_values.is_empty() {
@@ -95,7 +95,9 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
                 method.len() <= NAME_LENGTH && bytes.all(|it| it.is_ascii_uppercase() || b"-_".contains(&it))
             };
             if let Some(wrong) = config.values.iter().find(|method| !is_method(method)) {
-                return Err(ApiError::invalid(format!("HTTP method '{wrong}' must be of A-Z, - and _")));
+                return Err(ApiError::invalid(format!(
+                    "HTTP method '{wrong}' may contain only A-Z, - and _"
+                )));
             }
             parsed.http_request_method_config = Some(config.clone());
             Named { values: config.values, expressions: Vec::new() }
@@ -103,7 +105,7 @@ fn one(given: &pb::RuleCondition) -> Result<(pb::RuleCondition, Named), ApiError
         "source-ip" => {
             let config = given.source_ip_config.clone().unwrap_or_default();
             if let Some(wrong) = config.values.iter().find(|block| !is_block(block)) {
-                let text = format!("Source IP '{wrong}' must be a block of addresses such as 10.0.0.0/8");
+                let text = format!("Source IP '{wrong}' must be a CIDR block such as 10.0.0.0/8");
                 return Err(ApiError::invalid(text));
             }
             parsed.source_ip_config = Some(config.clone());
@@ -182,7 +184,7 @@ pub(super) fn transforms(given: &[pb::RuleTransform]) -> Result<Vec<pb::RuleTran
         let is_short = rewrite.regex().len() <= REWRITE_LENGTH && rewrite.replace().len() <= REWRITE_LENGTH;
         if rewrite.regex().is_empty() || !is_short {
             return Err(ApiError::invalid(format!(
-                "A rewrite must have a Regex, and at most {REWRITE_LENGTH} characters in it and in Replace"
+                "A rewrite must have a Regex, and Regex and Replace can have at most {REWRITE_LENGTH} characters"
             )));
         }
         check_expression(rewrite.regex())?;

@@ -43,9 +43,7 @@ fn check_claim(claim: &pb::JwtClaim) -> Result<(), ApiError> {
     let (name, format) = (claim.name(), claim.format());
     let refuse = |text: &str| Err(ApiError::invalid(format!("Additional claim '{name}' {text}")));
     if !(1..=LENGTH).contains(&name.len()) || OWN.contains(&name) {
-        return refuse(
-            "must have a name, and another one than exp, iss, nbf and iat, which are always validated",
-        );
+        return refuse("must have a name other than exp, iss, nbf and iat, which are always validated");
     }
     if !["single-string", "string-array", "space-separated-values"].contains(&format) {
         return refuse("must have the format single-string, string-array or space-separated-values");
@@ -55,7 +53,8 @@ fn check_claim(claim: &pb::JwtClaim) -> Result<(), ApiError> {
     let is_wrong = |value: &String| !(1..=LENGTH).contains(&value.len()) || has_space(value);
     if !(1..=most).contains(&claim.values.len()) || claim.values.iter().any(is_wrong) {
         return refuse(
-            "must have values: one for a single string, 10 at most for the others, each with 1 to 256 characters, and without spaces where these separate them",
+            "must have values: one for single-string, otherwise at most 10, each with 1 to 256 characters \
+             and, for space-separated-values, no spaces",
         );
     }
     Ok(())

@@ -46,7 +46,7 @@ pub fn create(
     }
     let address = free(port, balancer, &admission.pool, view)?;
     if balancer.listeners.len() >= LISTENERS_PER_BALANCER {
-        let what = "listeners of a load balancer";
+        let what = "listeners per load balancer";
         return Err(too_many(Exception::TooManyListeners, what, LISTENERS_PER_BALANCER));
     }
     let (mut next, id) = (LoadBalancer { address, ..next(balancer) }, admission.ids.short());
@@ -190,9 +190,9 @@ fn free(port: u16, balancer: &LoadBalancer, pool: &Pool, view: &State) -> Result
     let own = pool.choose(Audience::Machine, view.elb()).filter(|_| balancer.listeners.is_empty());
     own.map(Some).ok_or_else(|| {
         let text = format!(
-            "Port {port} is that of load balancer '{}', and both listen at the addresses of the hosts: choose another port, \
-             delete that listener, or give new load balancers addresses of their own, which --traffic-addresses of controllers \
-             sets aside. Rules let several services share one.",
+            "Port {port} is in use by load balancer '{}', and both listen on the hosts' addresses: choose \
+             another port, delete that listener, or give new load balancers virtual IPs with \
+             --traffic-addresses on the controllers. Several services can share a listener through rules.",
             other.name
         );
         ApiError::new(Exception::InvalidConfigurationRequest, text)
@@ -205,7 +205,7 @@ fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb
         ("HTTP", false) | ("TCP" | "UDP" | "TCP_UDP", true) => false,
         ("HTTPS", false) | ("TLS", true) => true,
         ("QUIC" | "TCP_QUIC", true) => {
-            return Err(unsupported("A listener for QUIC"));
+            return Err(unsupported("A QUIC listener"));
         }
         (other, is_network) => {
             let allowed = if is_network { "TCP, TLS, UDP, TCP_UDP" } else { "HTTP, HTTPS" };
@@ -241,7 +241,7 @@ fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
     // Clients that have just requested one ask again as long as it is not found.
     let text = match view.certificate(arn) {
         Some(known) if known.is_issued() => return Ok(()),
-        Some(_) => format!("Certificate '{arn}' not found among those that are issued: it is still to be"),
+        Some(_) => format!("Certificate '{arn}' not found: it has not been issued yet"),
         None => format!("Certificate '{arn}' not found"),
     };
     Err(ApiError::new(Exception::CertificateNotFound, text))
@@ -264,7 +264,7 @@ pub fn add_certificates(
         }
     }
     if certificates.len() > CERTIFICATES_PER_LISTENER {
-        let what = "certificates of a listener";
+        let what = "certificates per listener";
         return Err(too_many(Exception::TooManyCertificates, what, CERTIFICATES_PER_LISTENER));
     }
     let next = changed(balancer, known.id, |listener| listener.certificates = certificates);

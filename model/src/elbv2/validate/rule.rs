@@ -18,7 +18,7 @@ const PRIORITIES: std::ops::RangeInclusive<i32> = 1..=50_000;
 pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Admission) -> Accepted<String> {
     let (balancer, listener) = find_listener(request.listener_arn(), view)?;
     if balancer.is_network() {
-        let text = "Listeners of network load balancers have no rules but their default one";
+        let text = "Listeners of network load balancers can only have a default rule";
         return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
     }
     let priority = priority(request.priority)?;
@@ -32,7 +32,7 @@ pub fn create(request: &pb::CreateRuleRequest, view: &State, admission: &mut Adm
         return Err(in_use(priority));
     }
     if balancer.listeners.iter().map(|listener| listener.rules.len()).sum::<usize>() >= RULES_PER_BALANCER {
-        return Err(too_many(Exception::TooManyRules, "rules of a load balancer", RULES_PER_BALANCER));
+        return Err(too_many(Exception::TooManyRules, "rules per load balancer", RULES_PER_BALANCER));
     }
     let settings = Settings::tagged(tag::parse(&request.tags)?);
     let rule = Rule { id: admission.ids.short(), spec: Wire::new(spec), settings };
@@ -112,7 +112,7 @@ pub fn set_priorities(request: &pb::SetRulePrioritiesRequest, view: &State) -> A
     for pair in &request.rule_priorities {
         let (_, of, rule) = find_own(pair.rule_arn(), "given a priority", view)?;
         if of.id != listener.id {
-            return Err(ApiError::invalid("All rules must be of the same listener"));
+            return Err(ApiError::invalid("All rules must belong to the same listener"));
         }
         rules.retain(|_, known| known.id != rule.id);
         moved.push((priority(pair.priority)?, rule.clone()));

@@ -86,6 +86,6 @@ fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, ApiError> {
         "listener" => listener::find(arn, view).map(|(_, listener)| &listener.settings),
         "listener-rule" => rule::settings(arn, view),
         "loadbalancer" => super::balancer(arn, view).map(|balancer| &balancer.settings),
-        _ => Err(ApiError::invalid(format!("'{arn}' is not a valid ARN of a resource with tags"))),
+        _ => Err(ApiError::invalid(format!("'{arn}' is not a valid ARN of a taggable resource"))),
     }
 }

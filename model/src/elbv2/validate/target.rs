@@ -28,7 +28,7 @@ pub fn register(request: &pb::RegisterTargetsRequest, view: &State) -> Accepted<
     }
     targets.sort_unstable();
     if targets.len() > TARGETS_PER_GROUP {
-        return Err(too_many(Exception::TooManyTargets, "targets of a target group", TARGETS_PER_GROUP));
+        return Err(too_many(Exception::TooManyTargets, "targets per target group", TARGETS_PER_GROUP));
     }
     let next = TargetGroup { targets, ..group.clone() };
     let mut lost = registered(view, &next).filter(|(_, address)| address.is_none());
@@ -58,7 +58,7 @@ pub fn deregister(request: &pb::DeregisterTargetsRequest, view: &State) -> Accep
         if let Some(task) = of_tasks.iter().filter(|_| before == targets.len()).find(|known| is_it(known)) {
             let service = task.task.and_then(Task::service).map(|key| key.name.to_string());
             let text = format!(
-                "Target '{}:{}' is a task of service '{}': it leaves when the task stops",
+                "Target '{}:{}' is a task of service '{}': it is deregistered when the task stops",
                 target.id,
                 target.port,
                 service.unwrap_or_default()

@@ -129,21 +129,18 @@ fn check(request: &pb::CreateTargetGroupRequest) -> Result<(), ApiError> {
     let asked = [
         (
             !["HTTP", "HTTPS", "TCP", "TLS", "UDP", "TCP_UDP"].contains(&request.protocol()),
-            "A target group of another protocol than HTTP, HTTPS, TCP, TLS, UDP and TCP_UDP",
+            "A target group protocol other than HTTP, HTTPS, TCP, TLS, UDP and TCP_UDP",
         ),
         (
             !is_http(request.protocol()) && !request.protocol_version().is_empty(),
-            "A protocol version of a target group for another protocol than HTTP and HTTPS",
+            "A protocol version for a target group protocol other than HTTP and HTTPS",
         ),
         (
             !is(request.protocol_version(), &["HTTP1", "HTTP2", "GRPC"]),
-            "A target group of another protocol version than HTTP1, HTTP2 and GRPC",
+            "A target group protocol version other than HTTP1, HTTP2 and GRPC",
         ),
-        (
-            !is(request.target_type(), &["instance", "ip"]),
-            "A target group with other targets than instance and ip",
-        ),
-        (!is(request.ip_address_type(), &["ipv4"]), "A target group with another address type than ipv4"),
+        (!is(request.target_type(), &["instance", "ip"]), "A target type other than instance and ip"),
+        (!is(request.ip_address_type(), &["ipv4"]), "A target group address type other than ipv4"),
     ];
     match asked.into_iter().find(|(asked, _)| *asked) {
         Some((_, what)) => Err(unsupported(what)),
@@ -163,7 +160,7 @@ fn health_check(
     let is_stream = !is_http(before.protocol());
     let is_allowed = is_http(asked) || (is_stream && asked == "TCP");
     if !is_allowed {
-        return Err(unsupported(&format!("A health check of protocol {asked}")));
+        return Err(unsupported(&format!("The health check protocol {asked}")));
     }
     if given.health_check_enabled == Some(false) {
         let text = "Health check enabled must be true for target groups with target type 'instance' or 'ip'";

@@ -134,7 +134,7 @@ fn what_is_made_twice_is_made_once_and_what_is_used_stays() {
     assert!(verdict(in_use).contains("is currently in use by a listener or a rule"));
     make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
     let taken = validate::listener::create(&listener(&world, "other", &group), &world.state, &mut admission);
-    assert!(verdict(taken).contains("Port 80 is that of load balancer 'web'"));
+    assert!(verdict(taken).contains("Port 80 is in use by load balancer 'web'"));
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_task_is_behind_the_load_balancers_of_its_task_set() {
     let mut admission = world.admission();
     let theirs = message(&with(&own, json!({"loadBalancers": behind})));
     let refused = verdict(service::create(&theirs, &world.state, &mut admission));
-    assert!(refused.contains("belong to the task sets"), "{refused}");
+    assert!(refused.contains("on the task sets"), "{refused}");
     let (_, command) = service::create(&message(&own), &world.state, &mut admission).expect("admitted");
     world.apply(command);
     let request = message(&json!({

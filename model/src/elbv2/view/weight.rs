@@ -39,7 +39,7 @@ fn find<'a>(view: &'a State, arn: &str) -> Option<(&'a LoadBalancer, Place, &'a 
 
 /// How much of its requests a rule sends to the second of two target groups, in thousandths; or why that cannot be told.
 pub fn share(view: &State, arn: &str, [one, other]: [&str; 2]) -> Result<u32, String> {
-    let (_, _, actions) = find(view, arn).ok_or_else(|| format!("the rule {arn} is not there"))?;
+    let (_, _, actions) = find(view, arn).ok_or_else(|| format!("the rule {arn} does not exist"))?;
     let config = actions.last().and_then(|action| action.forward_config.as_ref());
     let config = config.ok_or_else(|| format!("the rule {arn} does not forward requests"))?;
     let weight = |group: &str| {
@@ -48,7 +48,7 @@ pub fn share(view: &State, arn: &str, [one, other]: [&str; 2]) -> Result<u32, St
     };
     let all: u32 = config.target_groups.iter().map(|tuple| weight(tuple.target_group_arn())).sum();
     if all == 0 || weight(one) + weight(other) != all {
-        return Err(format!("the rule {arn} forwards to other target groups than {one} and {other}"));
+        return Err(format!("the rule {arn} forwards to target groups other than {one} and {other}"));
     }
     Ok((ALL * weight(other) + all / 2) / all)
 }

@@ -21,7 +21,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
     loop {
         if scanner.eat("...") {
             if columns.after.replace(Vec::new()).is_some() {
-                return Err(scanner.invalid("only one ellipsis can be".to_owned()));
+                return Err(scanner.invalid("only one ellipsis is allowed".to_owned()));
             }
         } else {
             let column = column(scanner)?;
@@ -43,7 +43,7 @@ fn column(scanner: &mut Scanner<'_>) -> Result<Column, Invalid> {
             return Ok(column);
         }
         if self::name(scanner)? != name {
-            return Err(scanner.invalid("conditions of one column have its name".to_owned()));
+            return Err(scanner.invalid("all conditions of a column must use its name".to_owned()));
         }
         let next = compare::parse(scanner)?;
         let next = next.ok_or_else(|| scanner.invalid("expected a comparison".to_owned()))?;

@@ -48,7 +48,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Option<Comparison>, Inv
     let operand = operand(scanner)?;
     let is_ordered = !matches!(operator, Operator::Equal | Operator::Unequal);
     if is_ordered && !matches!(operand, Operand::Number(_)) {
-        return Err(scanner.invalid("only numbers can be less or greater".to_owned()));
+        return Err(scanner.invalid("only numbers can be compared with < or >".to_owned()));
     }
     Ok(Some(Comparison { operator, operand }))
 }

@@ -56,7 +56,7 @@ fn all(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
 fn unit(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
     if scanner.eat("(") {
         if depth == FILTER_PATTERN_DEPTH {
-            return Err(scanner.invalid("too many parentheses within each other".to_owned()));
+            return Err(scanner.invalid("parentheses are nested too deeply".to_owned()));
         }
         let inner = any(scanner, depth + 1)?;
         scanner.expect(")")?;
@@ -73,7 +73,7 @@ fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
         if scanner.eat(".") {
             let name = scanner.take_while(|char| char.is_alphanumeric() || "_-@".contains(char));
             if name.is_empty() {
-                return Err(scanner.invalid("the name of a member is missing".to_owned()));
+                return Err(scanner.invalid("a field name is missing".to_owned()));
             }
             steps.push(Step::Member(name.to_owned()));
         } else if scanner.eat("[") {
@@ -91,8 +91,7 @@ fn element(scanner: &mut Scanner<'_>) -> Result<Step, Invalid> {
         Some('*') if scanner.eat("*") => Ok(Step::AnyElement),
         _ => {
             let digits = scanner.take_while(|char| char.is_ascii_digit());
-            let number =
-                digits.parse().map_err(|_| scanner.invalid("the number of an element is missing".to_owned()));
+            let number = digits.parse().map_err(|_| scanner.invalid("an array index is missing".to_owned()));
             number.map(Step::Element)
         }
     }

@@ -87,7 +87,7 @@ impl<'a> Scanner<'a> {
             }
         }
         self.at = begin;
-        Err(self.invalid(format!("a {mark} that is not closed")))
+        Err(self.invalid(format!("unclosed {mark}")))
     }
 
     /// A regular expression between percent signs.
@@ -95,14 +95,14 @@ impl<'a> Scanner<'a> {
         let begin = self.at;
         let rest = &self.text[self.at + 1..];
         let Some(end) = rest.find('%') else {
-            return Err(self.invalid("a % that is not closed".to_owned()));
+            return Err(self.invalid("unclosed %".to_owned()));
         };
         self.at += end + 2;
         let compiled =
             RegexBuilder::new(&rest[..end]).size_limit(REGEX_BYTES).nest_limit(REGEX_DEPTH).build();
         compiled.map_err(|_| {
             self.at = begin;
-            self.invalid("a regular expression that cannot be used".to_owned())
+            self.invalid("invalid regular expression".to_owned())
         })
     }
 

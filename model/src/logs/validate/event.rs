@@ -96,7 +96,7 @@ pub fn put(request: &pb::PutLogEventsRequest, view: &State, now: Timestamp) -> R
         return Err(ApiError::invalid(text));
     }
     if events.iter().any(|event| event.message().is_empty() || event.timestamp() < 0) {
-        return Err(ApiError::invalid("A log event has a timestamp and a message that is not empty."));
+        return Err(ApiError::invalid("A log event must have a timestamp and a non-empty message."));
     }
     let bytes: usize = events.iter().map(|event| event.message().len() + LOG_EVENT_OVERHEAD).sum();
     if bytes > LOG_BYTES_PER_PUT {

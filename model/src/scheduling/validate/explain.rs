@@ -69,7 +69,7 @@ pub fn explain(
                 let answer = ask(placing, needs);
                 let summary = match answer.chosen {
                     Some(instance) => format!("A task would be placed on {instance}."),
-                    None => format!("No instance could take a task: {}.", answer.text()),
+                    None => format!("No instance can run a task: {}.", answer.text()),
                 };
                 Ok(answer.explanation(placing.cluster, summary, None))
             })
@@ -86,18 +86,20 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
     let answer = for_service(view, service, facts, &facts.requirements(), None);
     let Tally { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
     let mut summary =
-        format!("{running} of {} tasks run and {pending} are on their way. ", service.desired_count);
+        format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);
     if lost > 0 {
-        summary.push_str(&format!("{lost} are lost with their instances. "));
+        summary.push_str(&format!("{lost} are on lost instances. "));
     }
     summary.push_str(&match (&service.refused, service.is_daemon(), answer.chosen) {
         (Some(refused), _, _) => {
-            format!("{} found no place: {}.", refused.unplaced, Refused::text(&refused.groups))
+            format!("{} could not be placed: {}.", refused.unplaced, Refused::text(&refused.groups))
         }
         (None, true, _) => "It runs one task on every instance that matches.".to_owned(),
-        (None, false, Some(instance)) => format!("None waits for a place; the next would go to {instance}."),
+        (None, false, Some(instance)) => {
+            format!("No task is waiting for placement; the next would go to {instance}.")
+        }
         (None, false, None) => {
-            format!("None waits for a place; the next would find none: {}.", answer.text())
+            format!("No task is waiting for placement; the next could not be placed: {}.", answer.text())
         }
     });
     Ok(answer.explanation(&service.key.cluster, summary, service.refused.clone()))
@@ -148,19 +150,22 @@ fn waiting(task: &Task, position: Position, answer: &Answer, now: Timestamp) -> 
     let priority = queueing.map_or(0, |queueing| queueing.priority);
     let (before, waiting) = (position.before, position.waiting);
     let mut text = format!(
-        "The task is {} and waits for a place: {before} of {waiting} tasks in the queue come before it, its \
-         priority is {priority}. ",
+        "The task is {} and is waiting for capacity: {before} of {waiting} tasks in the queue are ahead of \
+         it, and its priority is {priority}. ",
         task.observed.last_status.as_str()
     );
     text.push_str(&match answer.chosen {
         Some(instance) => format!("It fits on {instance}."),
-        None => format!("No instance can take it now: {}.", answer.text()),
+        None => format!("No instance can run it now: {}.", answer.text()),
     });
     if position.kept > 0 {
-        text.push_str(&format!(" Others have passed it: {} instances are kept free for it.", position.kept));
+        text.push_str(&format!(
+            " Other tasks have overtaken it: {} instances are reserved for it.",
+            position.kept
+        ));
     }
     if let Some(deadline) = queueing.and_then(|queueing| queueing.deadline) {
-        text.push_str(&format!(" It is given up in {} s.", deadline.since(now).as_secs()));
+        text.push_str(&format!(" It times out in {} s.", deadline.since(now).as_secs()));
     }
     text
 }
@@ -181,19 +186,19 @@ fn location(view: &State, task: &Task) -> String {
     let status = task.observed.last_status;
     let mut text = match task.is_placed() {
         true => format!("The task was placed on {}{zone} and is {}", task.instance, status.as_str()),
-        false => format!("The task never found a place and is {}", status.as_str()),
+        false => format!("The task was never placed and is {}", status.as_str()),
     };
     let waits = match status {
         TaskStatus::Stopped => task.stop_reason().map(|stop| stop.reason.to_string()),
-        _ if !is_connected => Some("the agent of the instance is not connected".to_owned()),
+        _ if !is_connected => Some("the instance's agent is not connected".to_owned()),
         _ if instance.is_some_and(|instance| instance.health.checks.is_runtime_impaired) => {
             Some("the container runtime of the instance is not responding".to_owned())
         }
         _ if task.desired == DesiredStatus::Stopped => {
-            task.stop_reason().map(|stop| format!("to stop: {}", stop.reason))
+            task.stop_reason().map(|stop| format!("stopping: {}", stop.reason))
         }
         TaskStatus::Pending if task.observed.report_version == 0 => {
-            Some("the agent of the instance has not said anything of it yet".to_owned())
+            Some("the instance's agent has not reported it yet".to_owned())
         }
         TaskStatus::Provisioning
         | TaskStatus::Pending
@@ -263,8 +268,8 @@ impl Answer {
 
     fn another(&self) -> String {
         match self.chosen {
-            Some(instance) => format!("Another like it would go to {instance}."),
-            None => format!("Another like it would find no place: {}.", self.text()),
+            Some(instance) => format!("An identical task would go to {instance}."),
+            None => format!("An identical task could not be placed: {}.", self.text()),
         }
     }
 

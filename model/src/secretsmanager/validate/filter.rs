@@ -14,7 +14,8 @@ pub(super) fn check(filters: &[pb::Filter]) -> Result<(), ApiError> {
     match filters.iter().find(|filter| !KEYS.contains(&filter.key())) {
         None => Ok(()),
         Some(other) => {
-            let text = format!("The filter key {} is not valid: {} are.", other.key(), KEYS.join(", "));
+            let text =
+                format!("The filter key {} is not valid. Valid keys: {}.", other.key(), KEYS.join(", "));
             Err(ApiError::invalid(text))
         }
     }

@@ -49,8 +49,8 @@ pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
     let name = format!("{FILES}/{object}");
     resolve(&name, view).map_err(|_| {
         format!(
-            "failed to download env files: there is no parameter {name}, which is where the file of {reference} is \
-             looked for"
+            "failed to download env files: the parameter {name}, which should hold the file {reference}, \
+             does not exist"
         )
     })
 }
@@ -69,7 +69,7 @@ fn of_parameter(reference: &str, view: &State) -> Result<Value, String> {
 fn of_secret(reference: &str, view: &State) -> Result<Value, String> {
     let (name, [json_key, stage, id]) = parts(reference);
     let (found, version) = find(&name, stage, id, view).map_err(|error| {
-        let hint = namesake(&name, view).map(|arn| format!(" The secret of that name here is {arn}."));
+        let hint = namesake(&name, view).map(|arn| format!(" The secret with that name has the ARN {arn}."));
         format!(
             "unable to retrieve secret from asm: failed to fetch secret {name} from secrets manager: {}: {error}{}",
             error.exception.name(),

@@ -18,7 +18,9 @@ pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> De
     let secret = usable(request.secret_id(), view)?;
     let stage = request.version_stage();
     if !(1..=LENGTH).contains(&stage.len()) {
-        return Err(ApiError::invalid(format!("A VersionStage has between 1 and {LENGTH} characters.")));
+        return Err(ApiError::invalid(format!(
+            "A VersionStage must have between 1 and {LENGTH} characters."
+        )));
     }
     let given = |id: &'_ Option<String>| id.clone().filter(|id| !id.is_empty());
     let (from, to) = (given(&request.remove_from_version_id), given(&request.move_to_version_id));
@@ -44,7 +46,7 @@ pub fn change(request: &pb::UpdateSecretVersionStageRequest, view: &State) -> De
                 ApiError::new(Exception::ResourceNotFound, text)
             })?;
             if found.stages.len() >= STAGES {
-                let text = format!("Version {id} is at {STAGES} stages, which is the most.");
+                let text = format!("Version {id} has reached the limit of {STAGES} staging labels.");
                 return Err(ApiError::new(Exception::LimitExceeded, text));
             }
         }

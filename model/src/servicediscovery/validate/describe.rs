@@ -45,7 +45,10 @@ pub fn describe(
     let is_missing =
         |wanted: &&String| !names.iter().any(|name| name.name.as_ref().is_some_and(|it| it.name == **wanted));
     if let Some(missing) = wanted.iter().find(is_missing) {
-        return Err(ApiError::new(Exception::ResourceNotFound, format!("There is no name {missing}.")));
+        return Err(ApiError::new(
+            Exception::ResourceNotFound,
+            format!("The name {missing} does not exist."),
+        ));
     }
     Ok(pb::DescribeNamesResponse { names })
 }

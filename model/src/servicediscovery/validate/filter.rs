@@ -29,17 +29,17 @@ impl<'a> Filter<'a> {
         known: &[&str],
     ) -> Result<Self, ApiError> {
         if !known.contains(&name) {
-            return Err(invalid(format!("A filter is about one of {}, not {name:?}.", known.join(", "))));
+            return Err(invalid(format!("A filter name must be one of {}, not {name:?}.", known.join(", "))));
         }
         let (condition, takes) = match condition {
             "" | "EQ" => (Condition::Equal, 1..=1),
             "IN" => (Condition::In, 1..=usize::MAX),
             "BETWEEN" => (Condition::Between, 2..=2),
             "BEGINS_WITH" => (Condition::BeginsWith, 1..=1),
-            other => return Err(invalid(format!("There is no condition {other}."))),
+            other => return Err(invalid(format!("The condition {other} is not valid."))),
         };
         if !takes.contains(&values.len()) {
-            return Err(invalid(format!("The filter {name} has {} values.", values.len())));
+            return Err(invalid(format!("The filter {name} cannot have {} values.", values.len())));
         }
         Ok(Self { name, condition, values })
     }

@@ -33,7 +33,7 @@ pub fn register(
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_/:.@-".contains(&byte);
     if id.is_empty() || id.len() > ID_LENGTH || !id.bytes().all(is_allowed) {
         let rule = format!("1 to {ID_LENGTH} letters, digits and _ / : . @ -");
-        return Err(invalid(format!("The ID of an instance has {rule}: {id:?}.")));
+        return Err(invalid(format!("An instance ID must have {rule}: {id:?}.")));
     }
     if instances::of(view, name).iter().any(|found| found.task().is_some() && found.id == id) {
         return Err(is_a_task(id));
@@ -82,7 +82,7 @@ pub fn set_health(request: &pb::UpdateInstanceCustomHealthStatusRequest, view: &
     let is_ill = match request.status() {
         "HEALTHY" => false,
         "UNHEALTHY" => true,
-        other => return Err(invalid(format!("Status is HEALTHY or UNHEALTHY, not {other:?}."))),
+        other => return Err(invalid(format!("Status must be HEALTHY or UNHEALTHY, not {other:?}."))),
     };
     if known.is_ill == is_ill {
         return Ok(((), None));
@@ -149,7 +149,7 @@ pub fn discover(
     let name = by_names(request.namespace_name(), request.service_name(), view)?;
     let most = request.max_results.unwrap_or(DISCOVERED);
     let most = usize::try_from(most).ok().filter(|_| (1..=MOST_DISCOVERED).contains(&most));
-    let most = most.ok_or_else(|| invalid(format!("MaxResults is between 1 and {MOST_DISCOVERED}.")))?;
+    let most = most.ok_or_else(|| invalid(format!("MaxResults must be between 1 and {MOST_DISCOVERED}.")))?;
     let found = instances::of(view, name).into_iter().map(|found| (found.attributes(view), found));
     let has = |attributes: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().all(|(key, value)| attributes.get(key) == Some(value))
@@ -166,7 +166,7 @@ pub fn discover(
         "HEALTHY" => found.retain(|(_, found)| !found.is_ill),
         "UNHEALTHY" => found.retain(|(_, found)| found.is_ill),
         "" | "HEALTHY_OR_ELSE_ALL" => found.retain(|(_, found)| !found.is_ill || !any_well),
-        other => return Err(invalid(format!("There is no HealthStatus {other}."))),
+        other => return Err(invalid(format!("The HealthStatus {other} is not valid."))),
     }
     found.truncate(most);
     let summary = |(attributes, found): (BTreeMap<String, String>, Found<'_>)| pb::HttpInstanceSummary {
@@ -220,7 +220,8 @@ fn by_hand<'a>(name: &'a Name, id: &str, view: &State) -> Result<&'a Instance, A
 }
 
 fn is_a_task(id: &str) -> ApiError {
-    let text = format!("The instance {id} is a task of an ECS service, which says where and how it is.");
+    let text =
+        format!("The instance {id} is a task of an ECS service, which manages its address and health.");
     ApiError::new(Exception::DiscoveryInUse, text)
 }
 
@@ -234,19 +235,19 @@ fn targets(name: &Name, id: &str) -> [(&'static str, String); 2] {
 
 fn check_attributes(attributes: &BTreeMap<String, String>, name: &Name) -> Result<(), ApiError> {
     if attributes.len() > INSTANCE_ATTRIBUTES {
-        return Err(invalid(format!("An instance has at most {INSTANCE_ATTRIBUTES} attributes.")));
+        return Err(invalid(format!("An instance can have at most {INSTANCE_ATTRIBUTES} attributes.")));
     }
     let is_printable =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
     for (key, value) in attributes {
         let fits = (1..=KEY_LENGTH).contains(&key.len()) && value.len() <= VALUE_LENGTH;
         if !fits || !is_printable(key) || !is_printable(value) {
-            return Err(invalid(format!("The attribute {key:?} has a key or a value that cannot be.")));
+            return Err(invalid(format!("The attribute {key:?} has an invalid key or value.")));
         }
     }
     let given = |name: &str| attributes.get(name).map(String::as_str);
     if given("AWS_ALIAS_DNS_NAME").is_some() || given("AWS_EC2_INSTANCE_ID").is_some() {
-        return Err(unsupported("An instance by AWS_ALIAS_DNS_NAME or AWS_EC2_INSTANCE_ID"));
+        return Err(unsupported("An instance with AWS_ALIAS_DNS_NAME or AWS_EC2_INSTANCE_ID"));
     }
     let reads = |name: &str, is_right: bool| match given(name) {
         Some(text) if !is_right => Err(invalid(format!("{name} cannot be {text:?}."))),

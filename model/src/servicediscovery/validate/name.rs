@@ -36,19 +36,20 @@ pub fn create(
     check_name(request.name())?;
     check_description(request.description())?;
     if request.health_check_config.is_some() {
-        return Err(unsupported("HealthCheckConfig of a service; HealthCheckCustomConfig is, and"));
+        return Err(unsupported("HealthCheckConfig (use HealthCheckCustomConfig)"));
     }
     let records = match config {
         Some(config) if request.r#type() != "HTTP" => {
             if !namespace.kind.has_records() {
-                let text = format!("{} has no DNS: its services have no DnsConfig.", namespace.id);
+                let text =
+                    format!("{} is not a DNS namespace: its services cannot have a DnsConfig.", namespace.id);
                 return Err(invalid(text));
             }
             Some(records(&config.dns_records, config.routing_policy())?)
         }
-        Some(_) => return Err(invalid("A service of the type HTTP has no DnsConfig.")),
+        Some(_) => return Err(invalid("A service of the type HTTP cannot have a DnsConfig.")),
         None if namespace.kind.has_records() && request.r#type() != "HTTP" => {
-            return Err(invalid("A service has a DnsConfig, or is of the type HTTP."));
+            return Err(invalid("A service must have a DnsConfig or be of the type HTTP."));
         }
         None => None,
     };
@@ -99,7 +100,7 @@ pub fn update(
         let policy = if known.is_weighted { "WEIGHTED" } else { "MULTIVALUE" };
         let records = records(&config.dns_records, policy)?;
         if !records.ttls_s.keys().eq(known.ttls_s.keys()) {
-            return Err(invalid("Of the DNS records of a service only the TTL can be changed."));
+            return Err(invalid("Only the TTL of a service's DNS records can be changed."));
         }
         next.records = Some(records);
     }
@@ -111,7 +112,7 @@ pub fn update(
 pub fn delete(request: &pb::DeleteServiceRequest, view: &State) -> Accepted<()> {
     let name = find(request.id(), view)?;
     if let Some(owner) = &name.owner {
-        let text = format!("The service {owner} of ECS is reached by this name, which goes with it.");
+        let text = format!("The ECS service {owner} uses this name; it is deleted with that service.");
         return Err(ApiError::new(Exception::DiscoveryInUse, text));
     }
     if !instances::of(view, name).is_empty() {
@@ -180,14 +181,15 @@ pub fn put_attributes(request: &pb::UpdateServiceAttributesRequest, view: &State
     for (key, value) in &request.attributes {
         if key.is_empty() || key.len() > KEY_LENGTH || value.len() > VALUE_LENGTH {
             let text = format!(
-                "The attribute {key:?} has a key of 1 to {KEY_LENGTH} characters and a value of at most {VALUE_LENGTH}."
+                "The attribute {key:?} must have a key of 1 to {KEY_LENGTH} characters and a value of at \
+                 most {VALUE_LENGTH}."
             );
             return Err(invalid(text));
         }
     }
     next.attributes.extend(request.attributes.clone());
     if next.attributes.len() > NAME_ATTRIBUTES {
-        let text = format!("A service has at most {NAME_ATTRIBUTES} attributes.");
+        let text = format!("A service can have at most {NAME_ATTRIBUTES} attributes.");
         return Err(ApiError::new(Exception::NameAttributesLimitExceeded, text));
     }
     Ok(((), command(Change::PutName(Box::new(next)), None)))
@@ -216,21 +218,21 @@ fn check_name(name: &str) -> Result<(), ApiError> {
         return Ok(());
     }
     let rule = "at most 127 letters, digits, hyphens and underscores, with dots between them";
-    Err(invalid(format!("The name of a service has {rule}: {name:?}.")))
+    Err(invalid(format!("A service name must have {rule}: {name:?}.")))
 }
 
 fn records(given: &[pb::DnsRecord], policy: &str) -> Result<Records, ApiError> {
     let is_weighted = match policy {
         "" | "MULTIVALUE" => false,
         "WEIGHTED" => true,
-        other => return Err(invalid(format!("There is no routing policy {other}."))),
+        other => return Err(invalid(format!("The routing policy {other} is not valid."))),
     };
     let mut ttls_s = BTreeMap::new();
     for record in given {
         let kind = record.r#type();
         if !TYPES.contains(&kind) {
             return Err(invalid(format!(
-                "A DNS record is of one of the types {}, not {kind:?}.",
+                "A DNS record type must be one of {}, not {kind:?}.",
                 TYPES.join(", ")
             )));
         }
@@ -245,7 +247,7 @@ fn records(given: &[pb::DnsRecord], policy: &str) -> Result<Records, ApiError> {
     }
     if ttls_s.contains_key("CNAME") && (ttls_s.len() > 1 || !is_weighted) {
         return Err(invalid(
-            "A CNAME record is the only one of its service, with the routing policy WEIGHTED.",
+            "A CNAME record must be the only record of its service and requires the routing policy WEIGHTED.",
         ));
     }
     Ok(Records { is_weighted, ttls_s })

@@ -141,7 +141,7 @@ fn a_registry_is_one_that_the_tasks_can_be_in() {
         (json!({"registryArn": "arn:x"}), refused("The service registry arn:x does not exist.")),
         (
             json!({"containerName": "web"}),
-            refused("containerName and containerPort of a service registry belong together."),
+            refused("containerName and containerPort of a service registry must be specified together."),
         ),
         (
             json!({"containerName": "web", "containerPort": 81}),
@@ -149,7 +149,9 @@ fn a_registry_is_one_that_the_tasks_can_be_in() {
         ),
         (
             json!({"containerName": "web", "containerPort": 8080, "port": 1}),
-            refused("A service registry has a port, or a containerName and a containerPort."),
+            refused(
+                "A service registry can have a port, or a containerName and a containerPort, but not both.",
+            ),
         ),
         (json!({"port": 53}), "ok".to_owned()),
     ];

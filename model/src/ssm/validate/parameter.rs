@@ -100,14 +100,14 @@ pub fn put(
         return Err(ApiError::new(Exception::ParameterAlreadyExists, text));
     }
     if known.is_none() && view.parameters().count() >= PARAMETERS {
-        let text = format!("{PARAMETERS} parameters exist, which is the most.");
+        let text = format!("The limit of {PARAMETERS} parameters is reached.");
         return Err(ApiError::new(Exception::ParameterLimitExceeded, text));
     }
     if request.allowed_pattern.as_deref().is_some_and(|pattern| !pattern.is_empty()) {
-        return Err(validation("AllowedPattern is not supported: values are kept as they are."));
+        return Err(validation("AllowedPattern is not supported: values are not validated."));
     }
     if !matches!(request.policies(), "" | "[]" | "[{}]") {
-        return Err(validation("Policies are not supported: a parameter stays until it is deleted."));
+        return Err(validation("Policies are not supported: a parameter exists until it is deleted."));
     }
     if let Some(known) = known {
         check_history(known)?;
@@ -276,7 +276,7 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     }
     if name.trim_matches('/').split('/').count() > LEVELS || name.contains("//") || name.ends_with('/') {
         return Err(validation(format!(
-            "A parameter name is a path of at most {LEVELS} names, none of them empty."
+            "A parameter name must be a path of at most {LEVELS} non-empty levels."
         )));
     }
     Ok(())
@@ -304,7 +304,9 @@ fn tier(request: &pb::PutParameterRequest, before: Option<&ParameterVersion>) ->
         "" | "Intelligent-Tiering" | STANDARD => STANDARD,
         ADVANCED => ADVANCED,
         other => {
-            return Err(validation(format!("{other} is no tier: Standard, Advanced, Intelligent-Tiering.")));
+            return Err(validation(format!(
+                "{other} is not a valid tier: use Standard, Advanced or Intelligent-Tiering."
+            )));
         }
     };
     if tier == STANDARD && is_large {

@@ -83,7 +83,8 @@ fn wanted(request: &pb::StartSessionRequest) -> Result<Wanted, ApiError> {
 fn port(request: &pb::StartSessionRequest, host: &str, otherwise: Option<&str>) -> Result<Wanted, ApiError> {
     let text = parameter(request, "portNumber")?.or(otherwise).ok_or_else(|| lacks("portNumber"))?;
     let port = text.parse().ok().filter(|port| *port > 0);
-    let port = port.ok_or_else(|| invalid(format!("portNumber is a number from 1 to 65535, not {text}.")))?;
+    let port =
+        port.ok_or_else(|| invalid(format!("portNumber must be a number from 1 to 65535, not {text}.")))?;
     let mut local = BTreeMap::new();
     for name in LOCAL {
         if let Some(value) = parameter(request, name)? {
@@ -98,7 +99,7 @@ fn parameter<'a>(request: &'a pb::StartSessionRequest, name: &str) -> Result<Opt
     match request.parameters.get(name).map(|values| values.values.as_slice()) {
         None | Some([]) => Ok(None),
         Some([value]) => Ok(Some(value)),
-        Some(_) => Err(invalid(format!("{name} has one value."))),
+        Some(_) => Err(invalid(format!("{name} must have exactly one value."))),
     }
 }
 
@@ -153,8 +154,8 @@ mod tests {
             ("AWS-StartSSHSession", &[], r#"Port { host: "", port: 22, local: {}, is_single: true }"#),
             (remote, &[port], "The document needs a value for host."),
             (forward, &[], "The document needs a value for portNumber."),
-            (forward, &[("portNumber", &["0"])], "portNumber is a number from 1 to 65535, not 0."),
-            (forward, &[("portNumber", &["80", "81"])], "portNumber has one value."),
+            (forward, &[("portNumber", &["0"])], "portNumber must be a number from 1 to 65535, not 0."),
+            (forward, &[("portNumber", &["80", "81"])], "portNumber must have exactly one value."),
             ("AWS-RunShellScript", &[], "Document with name AWS-RunShellScript does not exist."),
         ];
         for (document, parameters, expected) in rows {

@@ -39,7 +39,7 @@ pub(super) fn make(
             Version::One => top.join(tree).join(below),
             Version::Two => top.join(below),
         };
-        fs::create_dir_all(&folder).map_err(|error| format!("make {}: {error}", folder.display()))?;
+        fs::create_dir_all(&folder).map_err(|error| format!("create {}: {error}", folder.display()))?;
         write(&folder.join(file), &content)?;
     }
     Ok(())
@@ -73,7 +73,7 @@ fn hand_down(top: &Path, below: &str) -> Result<(), String> {
     for name in Path::new(below) {
         write(&above.join("cgroup.subtree_control"), "+cpu +memory")?;
         above.push(name);
-        fs::create_dir_all(&above).map_err(|error| format!("make {}: {error}", above.display()))?;
+        fs::create_dir_all(&above).map_err(|error| format!("create {}: {error}", above.display()))?;
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ impl Record {
             session = self.session,
             action = self.action,
             forced = self.is_forced,
-            "a session in a container began"
+            "an exec session started"
         );
         Begun { record: self, ended: None }
     }
@@ -105,7 +105,7 @@ impl Begun {
         let Record { caller, container, action, is_kept, .. } = &self.record;
         let ended = match self.ended.as_ref().filter(|_| *is_kept)? {
             Ok(code) => format!("with exit code {code}"),
-            Err(reason) => format!("otherwise: {reason}"),
+            Err(reason) => format!("with an error: {reason}"),
         };
         let seconds = self.duration_ms() / 1_000;
         Some(cut(format!("{caller} in container {container}: {action} ended after {seconds} s {ended}")))
@@ -123,7 +123,7 @@ impl Drop for Begun {
         let reason = match &self.ended {
             Some(Ok(_)) => "",
             Some(Err(reason)) => reason,
-            None => "its caller went away",
+            None => "the client disconnected",
         };
         info!(
             target: "audit",
@@ -135,7 +135,7 @@ impl Drop for Begun {
             exit_code,
             reason,
             duration_ms = self.duration_ms(),
-            "a session in a container ended"
+            "an exec session ended"
         );
     }
 }
@@ -156,7 +156,7 @@ fn action(open: &OpenConduit) -> String {
     match open.target.as_ref().and_then(|target| target.target.as_ref()) {
         Some(Target::Command(command)) => format!("run {:?}", command.arguments),
         Some(Target::ReadFiles(files)) => format!("read {}", files.path),
-        Some(Target::StatFile(file)) => format!("look at {}", file.path),
+        Some(Target::StatFile(file)) => format!("stat {}", file.path),
         Some(Target::Volume(_)) => "volume access".to_owned(),
         Some(Target::WriteFiles(files)) => format!("write {}", files.path),
         Some(Target::Dial(dial)) if dial.host.is_empty() => format!("connect to port {}", dial.port),

@@ -131,7 +131,7 @@ impl Keeper {
             is_over = self.gather(&mut texts).await;
             let lost = self.lost_bytes.swap(0, Ordering::Relaxed);
             if lost > 0 {
-                texts.push(format!("[berth] {lost} bytes that were printed are missing here"));
+                texts.push(format!("[berth] {lost} bytes of output were dropped"));
             }
             if !texts.is_empty() {
                 self.keep(texts).await;
@@ -181,12 +181,16 @@ impl Keeper {
             match self.shared.archive(request.clone()).await {
                 Ok(()) => return,
                 Err(status) => {
-                    tracing::debug!(session = self.stream, error = %status, "a transcript cannot be kept now");
+                    tracing::debug!(
+                        session = self.stream,
+                        error = %status,
+                        "cannot store a session transcript"
+                    );
                 }
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        tracing::warn!(session = self.stream, "a part of what was printed in a session was not kept");
+        tracing::warn!(session = self.stream, "part of a session transcript was dropped");
     }
 }
 

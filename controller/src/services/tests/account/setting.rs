@@ -48,7 +48,10 @@ cases!(
     (PutAccountSetting, Refused, a_setting_takes_what_it_takes, async |controller| {
         let (name, text) = refusal(client(&controller).put_account_setting(put("maybe")).await);
         assert_eq!(name, "InvalidParameterException");
-        assert_eq!(text, "The setting containerInsights takes enhanced, enabled, disabled, not \"maybe\".");
+        assert_eq!(
+            text,
+            "The setting containerInsights must be one of enhanced, enabled, disabled, not \"maybe\"."
+        );
         let stranger = Some("arn:aws:iam::999999999999:user/x".to_owned());
         let request = pb::PutAccountSettingRequest { principal_arn: stranger, ..put("enabled") };
         assert_eq!(

@@ -61,7 +61,7 @@ cases!(
         let named = SecurityGroupRule { cidr: String::new(), group_id: "gone".into(), ..tcp(80, "") };
         let rows = [
             (tcp(80, "10.0.0.1/8"), "CIDR block 10.0.0.1/8 is malformed"),
-            (tcp(80, ""), "A rule needs addresses or a security group."),
+            (tcp(80, ""), "A rule needs a CIDR block or a security group."),
             (tcp(70_000, "0.0.0.0/0"), "Invalid value for portRange: 70000-70000."),
             (named, "The security group 'gone' does not exist"),
         ];

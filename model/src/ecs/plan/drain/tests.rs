@@ -85,16 +85,16 @@ fn names_what_it_waits_for() {
     assert_eq!(
         told,
         [
-            "its service may neither have fewer than 1 healthy tasks nor more than 1: change its deployment \
+            "its service must have at least 1 healthy tasks and at most 1 tasks: change its deployment \
              configuration",
-            "no service wants it: it runs until it ends"
+            "it does not belong to a service and runs until it ends"
         ]
     );
     machine.end(TaskId::new(1));
     machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: false });
     let (phase, told) = reasons(&machine);
     assert_eq!(phase, Phase::Lost, "a dead agent does not hang it");
-    assert_eq!(told, ["its agent is not connected: nobody knows what became of it"]);
+    assert_eq!(told, ["its agent is not connected, so its status is unknown"]);
     machine.must(Command::SetInstanceConnected { id: InstanceId::new(1), connected: true });
     machine.end(TaskId::new(2));
     assert_eq!(reasons(&machine), (Phase::Done, vec![]));
@@ -152,7 +152,7 @@ fn protection_that_is_in_the_way_is_named() {
     })));
     assert_eq!(
         reason(&machine),
-        "it is protected from scale-in for another 90 s, and its deployment may not stop it"
+        "it is protected from scale-in for another 90 s, so its deployment cannot stop it"
     );
     machine.now = machine.now.plus(Duration::from_secs(90));
     assert!(!reason(&machine).contains("protected"));

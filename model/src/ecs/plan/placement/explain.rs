@@ -83,14 +83,17 @@ impl Refusals {
         let why = match self.closest() {
             None => "No Container Instances were found in your cluster.".to_owned(),
             Some(closest) if closest.reasons.is_empty() => {
-                format!("The container-instance {} is kept free for a task before it.", closest.instance)
+                format!(
+                    "The container-instance {} is reserved for a task ahead of it in the queue.",
+                    closest.instance
+                )
             }
             Some(closest) => {
                 let (instance, text, detail) = (closest.instance, closest.event_text(), closest.detail());
                 format!("The closest matching (container-instance {instance}) {text}: {detail}.")
             }
         };
-        format!("The time in the queue is over: no container instance met all of its requirements. {why}")
+        format!("The task timed out in the queue: no container instance met all of its requirements. {why}")
     }
 
     /// What the API answers: a failure for each ACTIVE instance.
@@ -131,7 +134,7 @@ impl Refusals {
             return "the cluster has no container instances".to_owned();
         };
         let groups = Refused::text(&self.groups());
-        format!("no place: {groups}; closest {}: {}", closest.instance, closest.detail())
+        format!("cannot be placed: {groups}; closest {}: {}", closest.instance, closest.detail())
     }
 }
 
@@ -265,15 +268,17 @@ impl Reason {
             Self::Disconnected => "its agent is not connected".to_owned(),
             Self::Impaired(impairment) => format!("it is IMPAIRED: {}", impairment.message()),
             Self::Attribute(name) => format!("attribute {name} is missing"),
-            Self::MemberOf(expression) => format!("memberOf {expression} does not hold"),
-            Self::DistinctInstance => "it has a task of this group already".to_owned(),
-            Self::Full(tasks) => format!("it has {tasks} tasks, as many as it may have"),
+            Self::MemberOf(expression) => format!("memberOf {expression} is not satisfied"),
+            Self::DistinctInstance => "it already has a task of this group".to_owned(),
+            Self::Full(tasks) => format!("it has reached its limit of {tasks} tasks"),
             Self::Volume(name, obstacle) => obstacle.detail(name),
             Self::Short(shortage) => shortage.to_string(),
             Self::Architecture { needed, has } if has.is_empty() => {
-                format!("the task is for {needed}, the instance does not say what it is")
+                format!("the task requires {needed}, but the instance reports no architecture")
             }
-            Self::Architecture { needed, has } => format!("the task is for {needed}, the instance is {has}"),
+            Self::Architecture { needed, has } => {
+                format!("the task requires {needed}, but the instance is {has}")
+            }
             Self::AwaitsDaemon(service) => {
                 format!("a task of the daemon service {service} starts on it first")
             }

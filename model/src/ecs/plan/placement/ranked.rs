@@ -10,7 +10,7 @@ use crate::ecs::plan::ranking::{CellId, Ranking};
 use crate::ecs::resource::Requirements;
 
 /// What is said of a candidate that could, and is kept free.
-const KEPT: &str = "kept free for a task of the queue";
+const KEPT: &str = "reserved for a queued task";
 
 pub(super) struct Ranked<'a> {
     pub(super) needs: Requirements,

@@ -239,8 +239,9 @@ fn a_task_whose_time_is_over_is_told_what_came_closest() {
     assert_eq!(
         &*stop.reason,
         format!(
-            "The time in the queue is over: no container instance met all of its requirements. The closest matching \
-             (container-instance {}) has insufficient CPU units available: cpu 300 needed, 100 free.",
+            "The task timed out in the queue: no container instance met all of its requirements. The \
+             closest matching (container-instance {}) has insufficient CPU units available: cpu 300 needed, \
+             100 free.",
             InstanceId::new(1)
         )
     );
@@ -288,7 +289,7 @@ fn a_queue_is_bounded() {
         world.machine.must(batch(TASKS_PER_COMMAND));
     }
     let refused = world.machine.apply(batch(1)).expect_err("it is full");
-    assert!(refused.to_string().contains("has 10000 tasks, and room for 10000"), "{refused}");
+    assert!(refused.to_string().contains("has 10000 tasks; the limit is 10000"), "{refused}");
 }
 
 /// Any tasks on any fleet; some run, some end, time passes.

@@ -235,7 +235,7 @@ fn some_services_are_left_alone() {
         (Service { placement: strategy(vec![Strategy::Spread(SpreadField::Instance)]), ..web.clone() }, None),
         (
             Service { placement: constrained(in_zone), ..web.clone() },
-            Some("a placement constraint names its zones"),
+            Some("a placement constraint restricts its zones"),
         ),
         (Service { placement: constrained(of_kind), ..web }, None),
     ];

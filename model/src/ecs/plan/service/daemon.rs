@@ -52,7 +52,7 @@ pub(super) fn plan(
     ids: &mut Ids,
 ) -> Plan {
     let Some(definition) = view.task_definition(&primary.task_definition) else {
-        let notes = vec![format!("task definition {} is gone", primary.task_definition)];
+        let notes = vec![format!("task definition {} no longer exists", primary.task_definition)];
         return Plan { notes, ..Plan::default() };
     };
     let mut round = Round { view, service, primary, definition, now, policy, plan: Plan::default() };
@@ -194,7 +194,9 @@ impl<'a> Round<'a> {
             let waiting = survey.vacant.len() - vacant.len();
             if waiting > 0 {
                 self.plan.wake_at(at);
-                self.plan.notes.push(format!("{waiting} tasks wait after {} crashes", self.primary.crashes));
+                self.plan
+                    .notes
+                    .push(format!("{waiting} tasks are in backoff after {} crashes", self.primary.crashes));
                 if self.primary.crashes >= backoff::NOTABLE_CRASHES {
                     texts.push(events::crash_loop(self.service));
                 }

@@ -43,7 +43,8 @@ pub(super) fn alarm(name: &str) -> String {
 /// People think otherwise that their alarms protect them.
 pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm: &str) -> String {
     format!(
-        "(service {}) (deployment {deployment}) ignores its alarms: {alarm} was in the state ALARM when it began.",
+        "(service {}) (deployment {deployment}) is ignoring its alarms: {alarm} was in the state ALARM when \
+         it started.",
         service.key.name
     )
 }
@@ -52,7 +53,8 @@ pub(super) fn alarms_ignored(service: &Service, deployment: DeploymentId, alarm:
 pub(super) fn is_divided(rule: &str, [one, other]: [&str; 2], share: u32) -> String {
     let (left, right) = (percent(ALL - share), percent(share));
     format!(
-        "the rule {rule} sends {left} % to {one} and {right} % to {other}. A deployment begins where one of them gets everything."
+        "the rule {rule} sends {left} % to {one} and {right} % to {other}. A deployment can only start when \
+         one of them receives all traffic."
     )
 }
 
@@ -65,12 +67,12 @@ pub(super) fn weights_changed(
     found: Result<u32, String>,
 ) -> String {
     let found = match found {
-        Ok(share) => format!("it gets {} % there now", percent(share)),
+        Ok(share) => format!("it now receives {} %", percent(share)),
         Err(reason) => reason,
     };
     format!(
-        "(service {}) (deployment {deployment}) does not move its traffic on: the rule {rule} was left with {} % for it, and {found}. \
-         Put that back, or stop the deployment.",
+        "(service {}) (deployment {deployment}) paused its traffic shift: the rule {rule} was set to send \
+         it {} %, but {found}. Restore the rule, or stop the deployment.",
         service.key.name,
         percent(left)
     )

@@ -44,7 +44,8 @@ pub(super) fn stray(view: &State, service: &Service) -> Option<Command> {
     let group = group(service);
     let tasks: Vec<TaskId> =
         view.tasks_in_group(&key.cluster, &group).filter(is_stray).map(|task| task.id).collect();
-    let (code, reason) = (StopCode::ServiceSchedulerInitiated, "No service deployment waits for it any more");
+    let (code, reason) =
+        (StopCode::ServiceSchedulerInitiated, "No service deployment is waiting for this task");
     let stop = StopTasks { service: None, tasks, code, reason: reason.to_owned() };
     (!stop.tasks.is_empty()).then_some(Command::StopTasks(stop))
 }
@@ -132,7 +133,7 @@ impl Round<'_, '_> {
         }
         let definition = self.view.task_definition(&task.definition);
         let outcome = definition.map_or_else(
-            || Err("its task definition is gone".to_owned()),
+            || Err("its task definition no longer exists".to_owned()),
             |definition| outcome(task, &definition.facts),
         );
         let (status, reason) = match outcome {
@@ -150,7 +151,7 @@ impl Round<'_, '_> {
             }
         };
         let Some(definition) = self.view.task_definition(key).cloned() else {
-            return Gate::Failed(format!("The task definition {key} of a lifecycle hook is gone."));
+            return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
         };
         let group = group(self.service);
         let mut placer = Placer::new(&Request {
@@ -174,7 +175,7 @@ impl Round<'_, '_> {
             }
             Err(refusals) => {
                 self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
-                self.plan.notes.push(format!("the task of a hook found no place: {}", refusals.summary()));
+                self.plan.notes.push(format!("the task of a hook cannot be placed: {}", refusals.summary()));
                 Gate::Closed
             }
         }

@@ -141,7 +141,7 @@ impl Round<'_, '_> {
         let (service, target) = (self.service, self.target);
         let threshold = service.settings.breaker.map(|breaker| breaker.threshold.of(service.desired_count));
         let reason = if self.view.task_definition(&target.task_definition).is_none() {
-            Some(format!("the task definition {} is gone.", target.task_definition))
+            Some(format!("the task definition {} no longer exists.", target.task_definition))
         } else if threshold.is_some_and(|threshold| back.failures >= threshold) {
             Some(events::BREAKER.to_owned())
         } else if self.now.since(back.started_at) >= PATIENCE {
@@ -347,8 +347,8 @@ pub(super) fn outcome(task: &crate::ecs::task::Task, facts: &Facts) -> Result<()
             let code =
                 seen.exit_code.map_or_else(|| "no exit code".to_owned(), |code| format!("exit code {code}"));
             let said = seen.last_log_lines.join(" | ");
-            let said = if said.is_empty() { said } else { format!("; it wrote: {said}") };
-            Err(format!("container {} ended with {code}: {reason}{said}", seen.name))
+            let said = if said.is_empty() { said } else { format!("; last output: {said}") };
+            Err(format!("container {} exited with {code}: {reason}{said}", seen.name))
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn put_attributes(request: &pb::PutAttributesRequest, view: &State) -> Accep
             return Err(ApiError::invalid(format!("The attribute {name} is reserved for the agent.")));
         }
         if let (HOURS, Err(error)) = (name, value.unwrap_or_default().parse::<Hours>()) {
-            return Err(ApiError::invalid(format!("The value of attribute {name} is wrong: {error}.")));
+            return Err(ApiError::invalid(format!("The value of attribute {name} is invalid: {error}.")));
         }
         puts.entry(target).or_default().put(name, value);
         answer.push(render(view, cluster, target, name, value));
@@ -150,7 +150,7 @@ fn check_value(name: &str, value: Option<&str>) -> Result<(), ApiError> {
     if short && value.trim() == value && value.chars().all(allowed) {
         return Ok(());
     }
-    let rule = "letters, numbers, spaces and - _ . / \\ @ : + without spaces at the ends";
+    let rule = "letters, numbers, spaces and - _ . / \\ @ : + without leading or trailing spaces";
     Err(ApiError::invalid(format!("The value of attribute {name} must have at most {VALUE_LENGTH} {rule}.")))
 }
 

@@ -136,7 +136,7 @@ fn capacity(resources: &[pb::Resource]) -> Result<Capacity, ApiError> {
             "GPU" => capacity.gpu_ids = gpu_ids(resource)?,
             "DISK" => capacity.disk_mib = Some(amount(resource)?),
             other => {
-                let known = "CPU, MEMORY, PORTS, PORTS_UDP, GPU and DISK are known";
+                let known = "use CPU, MEMORY, PORTS, PORTS_UDP, GPU or DISK";
                 return Err(ApiError::invalid(format!("Unknown resource {other:?}: {known}.")));
             }
         }
@@ -151,8 +151,9 @@ fn capacity(resources: &[pb::Resource]) -> Result<Capacity, ApiError> {
 fn amount(resource: &pb::Resource) -> Result<u32, ApiError> {
     let integer = i64::from(resource.integer_value());
     let value = if integer == 0 { resource.long_value() } else { integer };
-    u32::try_from(value)
-        .map_err(|_| ApiError::invalid(format!("The resource {} has the value {value}.", resource.name())))
+    u32::try_from(value).map_err(|_| {
+        ApiError::invalid(format!("The resource {} has the invalid value {value}.", resource.name()))
+    })
 }
 
 fn gpu_ids(resource: &pb::Resource) -> Result<Vec<String>, ApiError> {
@@ -160,7 +161,7 @@ fn gpu_ids(resource: &pb::Resource) -> Result<Vec<String>, ApiError> {
     ids.sort();
     ids.dedup();
     if ids.len() != resource.string_set_value.len() || ids.iter().any(String::is_empty) {
-        return Err(ApiError::invalid("The ids of GPUs must not be empty, and each must be there once."));
+        return Err(ApiError::invalid("GPU ids must be unique and not empty."));
     }
     Ok(ids)
 }

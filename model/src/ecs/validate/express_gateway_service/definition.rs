@@ -95,7 +95,8 @@ impl Tasks {
         };
         if !(Self { definition: None, ..self.clone() }).is_empty() {
             return Err(ApiError::invalid(
-                "taskDefinitionArn does not go with primaryContainer, executionRoleArn, taskRoleArn, cpu, memory or cpuArchitecture.",
+                "taskDefinitionArn cannot be combined with primaryContainer, executionRoleArn, taskRoleArn, \
+                 cpu, memory or cpuArchitecture.",
             ));
         }
         let found = name::usable_task_definition(Some(reference), draft.view())?;

@@ -92,8 +92,8 @@ pub(super) fn open(
         }
         (true, None) => {
             return Err(ApiError::invalid(format!(
-                "The gateway {} speaks HTTPS, and there is no certificate for {host}: import one for *.{}, or tell controllers \
-                 of an ACME server with --acme-directory.",
+                "The gateway {} uses HTTPS, but there is no certificate for {host}: import one for *.{}, or \
+                 configure an ACME server on the controllers with --acme-directory.",
                 gateway.name,
                 domain(draft.view(), &admission.domain)
             )));
@@ -211,7 +211,7 @@ fn create(gateway: &Gateway, draft: &mut Draft, admission: &mut Admission) -> Re
     draft.add(Command::Gateway(Change::Put(Box::new(next))))?;
     let view = draft.view();
     let made = view.elb().balancer(&arn, view.scope()).cloned();
-    made.ok_or_else(|| ApiError::invalid("The load balancer of the gateway is gone."))
+    made.ok_or_else(|| ApiError::invalid("The gateway's load balancer no longer exists."))
 }
 
 /// Has a load balancer protected, logged and strict as its gateway is.

@@ -44,7 +44,7 @@ pub(crate) fn connect(
     };
     let delay = connector.deregistration_delay.and_then(|delay| delay.timeout_seconds);
     if delay.is_some_and(|delay| !DELAY_S.contains(&delay)) {
-        let text = format!("timeoutSeconds of deregistrationDelay is between 0 and {}.", DELAY_S.end());
+        let text = format!("timeoutSeconds of deregistrationDelay must be between 0 and {}.", DELAY_S.end());
         return Err(ApiError::invalid(text));
     }
     let access = connector.filters.as_ref().map(|filters| filters.access_types.as_slice());
@@ -54,9 +54,9 @@ pub(crate) fn connect(
     let gateways: Vec<Gateway> = draft.view().gateways_of(cluster).filter(is_asked).cloned().collect();
     if gateways.is_empty() {
         return Err(ApiError::invalid(format!(
-            "No gateway {}is associated with the cluster {cluster}: make one with CreateGateway, and then call \
-             AssociateGatewayWithCluster.",
-            if access.is_empty() { "" } else { "of these accessTypes " }
+            "No gateway {}is associated with the cluster {cluster}: create one with CreateGateway, then \
+             call AssociateGatewayWithCluster.",
+            if access.is_empty() { "" } else { "with these accessTypes " }
         )));
     }
     let mut balancers = Vec::new();

@@ -76,8 +76,7 @@ fn namespace<'a>(given: &str, cluster: &ClusterName, view: &'a State) -> Result<
     let default = defaults.map(pb::ClusterServiceConnectDefaults::namespace).unwrap_or_default();
     let reference = if given.is_empty() { default } else { given };
     if reference.is_empty() {
-        let text =
-            "namespace of serviceConnectConfiguration can not be blank: the cluster has no default one.";
+        let text = "namespace of serviceConnectConfiguration can not be blank: the cluster has no default namespace.";
         return Err(ApiError::invalid(text));
     }
     find_namespace(reference, view)
@@ -98,12 +97,11 @@ pub(crate) fn tcp_port<'a>(
     name: &str,
 ) -> Result<(&'a str, &'a pb::PortMapping), ApiError> {
     let Some((container, mapping)) = port(definition, name) else {
-        let text =
-            format!("The task definition has no port mapping with the name {name:?}, which portName wants.");
+        let text = format!("The portName {name:?} does not match any port mapping in the task definition.");
         return Err(ApiError::invalid(text));
     };
     if mapping.protocol() == pb::TransportProtocol::Udp || mapping.container_port.is_none() {
-        return Err(ApiError::invalid(format!("The port mapping {name} is not one TCP port.")));
+        return Err(ApiError::invalid(format!("The port mapping {name} must be a single TCP port.")));
     }
     Ok((container, mapping))
 }
@@ -132,7 +130,8 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
     let discovery_name = discovery_name(given);
     if discovery_name.len() > NAME_LENGTH || !is_domain(discovery_name) {
         let text = format!(
-            "discoveryName {discovery_name:?} has at most {NAME_LENGTH} letters, digits, hyphens and underscores."
+            "discoveryName {discovery_name:?} can have at most {NAME_LENGTH} letters, digits, hyphens and \
+             underscores."
         );
         return Err(ApiError::invalid(text));
     }
@@ -143,12 +142,12 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
         let port = alias.port.unwrap_or(0);
         if !(1..=i32::from(u16::MAX)).contains(&port) {
             return Err(ApiError::invalid(format!(
-                "port of clientAliases is between 1 and 65535, not {port}."
+                "port of clientAliases must be between 1 and 65535, not {port}."
             )));
         }
         if !alias.dns_name().is_empty() && !is_domain(alias.dns_name()) {
             return Err(ApiError::invalid(format!(
-                "dnsName {:?} is no name that can be asked for.",
+                "dnsName {:?} is not a valid DNS name.",
                 alias.dns_name()
             )));
         }
@@ -162,7 +161,7 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
         return Err(ApiError::invalid("A timeout of serviceConnectConfiguration must not be negative."));
     }
     if given.ingress_port_override.is_some() {
-        return Err(unsupported("ingressPortOverride, as there is no proxy in the task,"));
+        return Err(unsupported("ingressPortOverride (tasks have no sidecar proxy)"));
     }
     Ok(())
 }
@@ -171,7 +170,7 @@ fn check_one(given: &pb::ServiceConnectService, definition: &TaskDefinition) -> 
 fn check_tls(given: Option<&pb::ServiceConnectTlsConfiguration>, view: &State) -> Result<(), ApiError> {
     let Some(given) = given else { return Ok(()) };
     if given.kms_key.is_some() {
-        return Err(unsupported("kmsKey of tls, as keys of certificates are kept nowhere,"));
+        return Err(unsupported("kmsKey of tls (certificate keys are not stored)"));
     }
     let own = view.scope().authority();
     let issuer = given.issuer_certificate_authority.as_ref();
@@ -203,8 +202,10 @@ fn name(
             return Ok(Some(Name { owner: Some(key.clone()), ..next_of(known) }));
         }
         Some(_) => {
-            let text =
-                format!("discoveryName {discovery_name} is taken in the namespace {}.", namespace.name);
+            let text = format!(
+                "discoveryName {discovery_name} is already in use in the namespace {}.",
+                namespace.name
+            );
             return Err(ApiError::invalid(text));
         }
         None => {}

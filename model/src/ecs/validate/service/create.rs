@@ -100,7 +100,7 @@ fn connected(
     }
     let definition = definition.filter(|_| by_whom(request) == pb::DeploymentControllerType::Ecs);
     let definition = definition.ok_or_else(|| {
-        ApiError::invalid("gatewayConnectors go with services with the deployment controller ECS alone.")
+        ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
     let made = route::connect(&request.gateway_connectors, (key, definition), draft, admission)?;
     let load_balancers = request.load_balancers.iter().cloned().chain(made).collect();
@@ -203,7 +203,7 @@ fn check_external(request: &pb::CreateServiceRequest) -> Result<(), ApiError> {
         None => Ok(()),
         Some((_, member)) => {
             let problem = "cannot be specified for a service with the EXTERNAL deployment controller.";
-            Err(ApiError::invalid(format!("{member} {problem} Its task sets have it.")))
+            Err(ApiError::invalid(format!("{member} {problem} Specify it on its task sets.")))
         }
     }
 }

@@ -94,7 +94,7 @@ fn parse_alarms(given: &pb::DeploymentAlarms, view: &State) -> Result<Option<Ala
         return Err(ApiError::invalid("alarmNames of alarms cannot be empty when they are enabled."));
     }
     if let Some(lost) = given.alarm_names.iter().find(|name| view.cloudwatch().alarm(name).is_none()) {
-        return Err(ApiError::invalid(format!("There is no alarm {lost}, which alarms names.")));
+        return Err(ApiError::invalid(format!("The alarm {lost} in alarms does not exist.")));
     }
     Ok(Some(Alarms { names: given.alarm_names.clone(), rollback: given.rollback() }))
 }

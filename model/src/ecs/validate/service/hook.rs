@@ -51,7 +51,7 @@ fn one(hook: &pb::DeploymentLifecycleHook, is_shifting: bool, view: &State) -> R
     let target = match (is_pause, target_arn.as_str()) {
         (true, "") => HookTarget::Pause,
         (true, _) => {
-            return Err(ApiError::invalid("A lifecycle hook of the type PAUSE has no hookTargetArn."));
+            return Err(ApiError::invalid("A lifecycle hook of the type PAUSE cannot have a hookTargetArn."));
         }
         (false, "") => return Err(ApiError::invalid("hookTargetArn of a lifecycle hook can not be blank.")),
         (false, text) if text.starts_with("arn:") && text.contains(":lambda:") => {
@@ -89,7 +89,7 @@ fn stages(
         Name::ReconcileService => Ok(Stage::ReconcileService),
         Name::Unspecified => Err(ApiError::invalid("lifecycleStages of a lifecycle hook cannot be blank.")),
         _ if !is_shifting => Err(ApiError::invalid(format!(
-            "A lifecycle hook at {} needs a strategy that moves traffic: BLUE_GREEN, CANARY or LINEAR.",
+            "A lifecycle hook at {} needs a strategy that shifts traffic: BLUE_GREEN, CANARY or LINEAR.",
             name.aws_name()
         ))),
         Name::TestTrafficShift => Ok(Stage::TestTrafficShift),
@@ -143,7 +143,7 @@ fn overrides(details: Option<&Value>) -> Result<Option<pb::TaskOverride>, ApiErr
         return Err(malformed("an object is expected"));
     };
     if let Some(unknown) = details.fields.keys().find(|name| *name != "containerOverrides") {
-        return Err(malformed(&format!("containerOverrides is all there can be, not {unknown}")));
+        return Err(malformed(&format!("only containerOverrides is supported, not {unknown}")));
     }
     let list =
         details.fields.get("containerOverrides").map(items).transpose().map_err(|what| malformed(&what))?;
@@ -186,6 +186,6 @@ fn items(value: &Value) -> Result<Vec<Value>, String> {
 fn text(value: &Value) -> Result<String, String> {
     match &value.kind {
         Some(Kind::StringValue(text)) => Ok(text.clone()),
-        _ => Err("a text is expected".to_owned()),
+        _ => Err("a string is expected".to_owned()),
     }
 }

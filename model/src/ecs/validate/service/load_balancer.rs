@@ -40,7 +40,8 @@ pub(super) fn check_service(
         Some(definition) => check(given, definition, view),
         None if given.is_empty() => Ok(()),
         None => Err(ApiError::invalid(
-            "loadBalancers belong to the task sets of a service with the deployment controller EXTERNAL, not to the service.",
+            "With the EXTERNAL deployment controller, specify loadBalancers on the task sets, not on the \
+             service.",
         )),
     }
 }
@@ -75,7 +76,7 @@ fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State
     let protocol = group.spec.protocol();
     if protocol == "TCP_UDP" && !has_address {
         // Both would have to get the same port of the host.
-        return Err(unsupported("A target group for TCP_UDP with another network mode than awsvpc"));
+        return Err(unsupported("A TCP_UDP target group with a network mode other than awsvpc"));
     }
     let fits = |mapping: &pb::PortMapping| {
         let is_udp = mapping.protocol() == pb::TransportProtocol::Udp;

@@ -31,7 +31,8 @@ pub(super) fn check_service(
         Some(definition) => check(given, definition, view),
         None if given.is_empty() => Ok(()),
         None => Err(ApiError::invalid(
-            "serviceRegistries belong to the task sets of a service with the deployment controller EXTERNAL, not to the service.",
+            "With the EXTERNAL deployment controller, specify serviceRegistries on the task sets, not on \
+             the service.",
         )),
     }
 }
@@ -46,10 +47,15 @@ fn check_one(given: &pb::ServiceRegistry, definition: &TaskDefinition, view: &St
     let has_address = message.network_mode() == pb::NetworkMode::Awsvpc;
     let (container, container_port) = (given.container_name(), given.container_port());
     if container.is_empty() != (container_port == 0) {
-        return refuse("containerName and containerPort of a service registry belong together.".to_owned());
+        return refuse(
+            "containerName and containerPort of a service registry must be specified together.".to_owned(),
+        );
     }
     if container_port != 0 && given.port() != 0 {
-        return refuse("A service registry has a port, or a containerName and a containerPort.".to_owned());
+        return refuse(
+            "A service registry can have a port, or a containerName and a containerPort, but not both."
+                .to_owned(),
+        );
     }
     if container_port == 0 && !has_address {
         return refuse(
@@ -61,7 +67,9 @@ fn check_one(given: &pb::ServiceRegistry, definition: &TaskDefinition, view: &St
         return refuse(format!("The service registry {arn} has SRV records, and needs a port."));
     }
     if name.records.as_ref().is_some_and(|records| records.ttls_s.contains_key("CNAME")) {
-        return refuse(format!("The service registry {arn} has a CNAME record, which tasks are not."));
+        return refuse(format!(
+            "The service registry {arn} has a CNAME record, which cannot be used for tasks."
+        ));
     }
     if container_port == 0 {
         return Ok(());

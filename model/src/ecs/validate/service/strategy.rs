@@ -31,19 +31,11 @@ pub(super) fn parse(
     let strategy = shown.strategy();
     let (is_linear, is_canary) = (strategy == Strategy::Linear, strategy == Strategy::Canary);
     for (is_given, fits, what) in [
-        (
-            given.linear_configuration.is_some(),
-            is_linear,
-            "linearConfiguration goes with the strategy LINEAR",
-        ),
-        (
-            given.canary_configuration.is_some(),
-            is_canary,
-            "canaryConfiguration goes with the strategy CANARY",
-        ),
+        (given.linear_configuration.is_some(), is_linear, "linearConfiguration requires the strategy LINEAR"),
+        (given.canary_configuration.is_some(), is_canary, "canaryConfiguration requires the strategy CANARY"),
     ] {
         if is_given && !fits {
-            return Err(ApiError::invalid(format!("{what}, and not with {}.", name(strategy))));
+            return Err(ApiError::invalid(format!("{what}, not {}.", name(strategy))));
         }
     }
     if matches!(strategy, Strategy::Rolling | Strategy::Unspecified) {
@@ -55,7 +47,7 @@ pub(super) fn parse(
         return Ok(None);
     }
     if given.early_success_criteria.is_some_and(|early| early.enable()) {
-        return Err(ApiError::invalid("earlySuccessCriteria goes with the strategy ROLLING."));
+        return Err(ApiError::invalid("earlySuccessCriteria requires the strategy ROLLING."));
     }
     let bake = minutes("bakeTimeInMinutes", given.bake_time_in_minutes, shown.bake_time_in_minutes())?;
     shown.bake_time_in_minutes = Some(bake);
@@ -99,7 +91,7 @@ fn minutes(name: &str, given: Option<i32>, otherwise: i32) -> Result<i32, ApiErr
     if (0..=MOST_MINUTES).contains(&minutes) {
         return Ok(minutes);
     }
-    Err(ApiError::invalid(format!("{name} is between 0 and {MOST_MINUTES}, not {minutes}.")))
+    Err(ApiError::invalid(format!("{name} must be between 0 and {MOST_MINUTES}, not {minutes}.")))
 }
 
 /// Thousandths, which is as fine as it goes.
@@ -110,7 +102,7 @@ fn share(name: &str, percent: f64, least: f64) -> Result<u32, ApiError> {
         return Ok(share as u32);
     }
     Err(ApiError::invalid(format!(
-        "{name} is a multiple of 0.1 between {least:.1} and 100.0, not {percent}."
+        "{name} must be a multiple of 0.1 between {least:.1} and 100.0, not {percent}."
     )))
 }
 
@@ -127,7 +119,9 @@ pub(super) fn check(spec: &pb::Service, settings: &DeploymentSettings, view: &St
     let strategy = spec.deployment_configuration.as_ref().map_or(Strategy::Unspecified, |it| it.strategy());
     let strategy = name(strategy);
     if spec.scheduling_strategy() == pb::SchedulingStrategy::Daemon {
-        return Err(ApiError::invalid(format!("The strategy {strategy} goes with REPLICA services alone.")));
+        return Err(ApiError::invalid(format!(
+            "The strategy {strategy} is only supported for REPLICA services."
+        )));
     }
     let connected = spec.service_connect_configuration.as_ref().filter(|connect| connect.enabled());
     let has_names = connected.is_some_and(|connect| !connect.services.is_empty());
@@ -135,8 +129,8 @@ pub(super) fn check(spec: &pb::Service, settings: &DeploymentSettings, view: &St
         || spec.load_balancers.iter().any(|balancer| balancer.advanced_configuration.is_none())
     {
         return Err(ApiError::invalid(format!(
-            "The strategy {strategy} needs loadBalancers, each with an advancedConfiguration that names alternateTargetGroupArn and \
-             productionListenerRule, or a port that others reach by Service Connect."
+            "The strategy {strategy} needs loadBalancers, each with an advancedConfiguration that names \
+             alternateTargetGroupArn and productionListenerRule, or a Service Connect port."
         )));
     }
     Ok(())
@@ -148,9 +142,7 @@ fn check_pair(own: &str, advanced: &pb::AdvancedConfiguration, view: &State) -> 
     let group = |arn| target_group::find(arn, view).map_err(|error| invalid(error.message));
     let (first, second) = (group(own)?, group(other)?);
     if own == other {
-        return Err(invalid(
-            "alternateTargetGroupArn has to be another target group than targetGroupArn.".into(),
-        ));
+        return Err(invalid("alternateTargetGroupArn must be different from targetGroupArn.".into()));
     }
     for (what, one, another) in [
         ("target type", first.spec.target_type(), second.spec.target_type()),
@@ -168,7 +160,7 @@ fn check_pair(own: &str, advanced: &pb::AdvancedConfiguration, view: &State) -> 
         weight::share(view, rule, [own, other]).map_err(|reason| invalid(format!("{name}: {reason}.")))?;
     }
     if rules[0] == rules[1] {
-        return Err(invalid("testListenerRule has to be another rule than productionListenerRule.".into()));
+        return Err(invalid("testListenerRule must be different from productionListenerRule.".into()));
     }
     Ok(())
 }

@@ -175,7 +175,7 @@ fn through_gateways(
     let definition =
         definition.filter(|_| service.controller == Controller::Ecs && !service.is_of_codedeploy());
     let definition = definition.ok_or_else(|| {
-        ApiError::invalid("gatewayConnectors go with services with the deployment controller ECS alone.")
+        ApiError::invalid("gatewayConnectors are only supported with the ECS deployment controller.")
     })?;
     let made = route::connect(&connectors, (key, definition), draft, admission)?;
     Ok(own.into_iter().chain(made).collect())

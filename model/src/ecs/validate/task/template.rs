@@ -146,7 +146,7 @@ impl Call<'_> {
             Some(pb::PropagateTags::TaskDefinition) => &definition.tags,
             Some(pb::PropagateTags::Service) => {
                 let message =
-                    "Invalid value for propagateTags: only the tasks of a service can have the tags of one.";
+                    "Invalid value for propagateTags: only the tasks of a service can inherit its tags.";
                 return Err(ApiError::invalid(message));
             }
             None | Some(pb::PropagateTags::None | pb::PropagateTags::Unspecified) => &[],

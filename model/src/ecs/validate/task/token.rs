@@ -76,7 +76,7 @@ impl Call {
             return Ok(same);
         }
         let arns = others.into_iter().map(|id| view.scope().task(cluster, id)).collect();
-        let message = "The clientToken was used before with other parameters. Use a new one.";
+        let message = "The clientToken was already used with different parameters. Use a new one.";
         Err(ApiError::new(Exception::Conflict, message).about(arns))
     }
 }

@@ -69,7 +69,7 @@ fn check_name_and_image(container: &pb::ContainerDefinition) -> Result<(), ApiEr
     if container.image().len() > IMAGE_LENGTH {
         return Err(invalid_setting(
             container.name(),
-            format!("An image name has at most {IMAGE_LENGTH} characters."),
+            format!("An image name can have at most {IMAGE_LENGTH} characters."),
         ));
     }
     if is_image(container.image()) { Ok(()) } else { characters("image") }
@@ -120,7 +120,7 @@ fn check_resources(
     }
     let swap = container.linux_parameters.as_ref().map_or(0, |parameters| parameters.max_swap());
     if swap > 0 && container.memory.is_none() && task_memory_mib.is_none() {
-        let problem = "'maxSwap' comes on top of 'memory': the container or the task needs that as well.";
+        let problem = "'maxSwap' requires 'memory' on the container or the task.";
         return Err(invalid_setting(name, problem));
     }
     Ok(())
@@ -138,7 +138,7 @@ fn check_environment(container: &pb::ContainerDefinition) -> Result<(), ApiError
             return Err(invalid_setting(name, "A secret needs a name and a valueFrom."));
         }
         if is_secret_file(secret.name()) && !is_path_of_a_file(secret.name()) {
-            let problem = format!("'{}' is no path that a secret can be a file at.", secret.name());
+            let problem = format!("'{}' is not a valid path for a secret file.", secret.name());
             return Err(invalid_setting(name, problem));
         }
         if !seen.insert(secret.name()) {
@@ -168,8 +168,8 @@ pub(super) fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), ApiE
     }) {
         None => Ok(()),
         Some(label) => Err(ApiError::client(format!(
-            "The label '{label}' is not for task definitions: agents tell by those that begin with '{AGENTS_LABELS}' whose a \
-             container or a volume is."
+            "The label '{label}' is not allowed in task definitions: labels that begin with \
+             '{AGENTS_LABELS}' are reserved for the agent."
         ))),
     }
 }

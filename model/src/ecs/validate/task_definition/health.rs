@@ -32,7 +32,7 @@ pub(super) fn normalize(container: &mut pb::ContainerDefinition) -> Result<(), A
     if shell_without_command {
         return Err(invalid_setting(
             &name,
-            format!("The health check has nothing after {}.", check.command[0]),
+            format!("The health check needs a command after {}.", check.command[0]),
         ));
     }
     INTERVAL.normalize(&mut check.interval, &name)?;

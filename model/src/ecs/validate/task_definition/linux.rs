@@ -175,7 +175,10 @@ fn check_ulimits(container: &str, ulimits: &[pb::Ulimit]) -> Result<(), ApiError
             return Err(ApiError::client(format!("Soft limit exceeds hard limit for ulimit {name}")));
         }
         if !names.insert(name) {
-            return Err(invalid_setting(container, format!("The ulimit {name} is there more than once.")));
+            return Err(invalid_setting(
+                container,
+                format!("The ulimit {name} is specified more than once."),
+            ));
         }
     }
     Ok(())

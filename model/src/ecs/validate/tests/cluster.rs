@@ -23,7 +23,7 @@ fn clusters_are_made_with_known_settings() {
         (json!({"settings": [{"name": "containerInsights", "value": "enhanced"}]}), "ok"),
         (
             json!({"settings": [{"name": "containerInsights", "value": "on"}]}),
-            "InvalidParameterException: The setting containerInsights takes enhanced, enabled or disabled.",
+            "InvalidParameterException: The setting containerInsights must be enhanced, enabled or disabled.",
         ),
         (json!({"capacityProviders": ["FARGATE"]}), "ok"),
         (
@@ -33,7 +33,8 @@ fn clusters_are_made_with_known_settings() {
         ),
         (
             json!({"serviceConnectDefaults": {"namespace": "a b"}}),
-            "InvalidParameterException: The name of a namespace has 1 to 1024 letters, digits and signs: \"a b\".",
+            "InvalidParameterException: A namespace name must have 1 to 1024 printable ASCII characters: \
+             \"a b\".",
         ),
         (execute(json!({"logging": "DEFAULT"})), "ok"),
         (
@@ -49,13 +50,13 @@ fn clusters_are_made_with_known_settings() {
         ),
         (
             execute(json!({"logging": "OVERRIDE", "logConfiguration": {"s3BucketName": "b"}})),
-            "UnsupportedFeatureException: executeCommandConfiguration.logConfiguration.s3BucketName: there is no Amazon \
-             S3 here; name a cloudWatchLogGroupName.",
+            "UnsupportedFeatureException: executeCommandConfiguration.logConfiguration.s3BucketName: Amazon \
+             S3 is not supported; use cloudWatchLogGroupName.",
         ),
         (
             execute(json!({"logging": "DEFAULT", "kmsKeyId": "alias/k"})),
-            "UnsupportedFeatureException: executeCommandConfiguration.kmsKeyId: there is no AWS KMS here; sessions are \
-             encrypted with TLS.",
+            "UnsupportedFeatureException: executeCommandConfiguration.kmsKeyId: AWS KMS is not supported; \
+             sessions are encrypted with TLS.",
         ),
         (
             execute(json!({"logging": "NONE", "logConfiguration": {"s3BucketName": "b"}})),

@@ -32,7 +32,7 @@ fn registration_needs_resources_that_make_sense() {
         ),
         (
             json!({"totalResources": [{"name": "CPU", "integerValue": -1}]}),
-            "InvalidParameterException: The resource CPU has the value -1.",
+            "InvalidParameterException: The resource CPU has the invalid value -1.",
         ),
         (
             json!({"totalResources": [{"name": "PORTS", "stringSetValue": ["ssh"]}]}),
@@ -40,7 +40,8 @@ fn registration_needs_resources_that_make_sense() {
         ),
         (
             json!({"totalResources": [{"name": "TAPE", "integerValue": 1}]}),
-            "InvalidParameterException: Unknown resource \"TAPE\": CPU, MEMORY, PORTS, PORTS_UDP, GPU and DISK are known.",
+            "InvalidParameterException: Unknown resource \"TAPE\": use CPU, MEMORY, PORTS, PORTS_UDP, GPU \
+             or DISK.",
         ),
         (
             json!({"attributes": [{"name": "a b"}]}),
@@ -211,8 +212,8 @@ fn attributes_are_put_listed_and_deleted() {
         ),
         (
             json!({"value": " r1"}),
-            "InvalidParameterException: The value of attribute rack must have at most 128 letters, numbers, spaces and \
-             - _ . / \\ @ : + without spaces at the ends.",
+            "InvalidParameterException: The value of attribute rack must have at most 128 letters, numbers, \
+             spaces and - _ . / \\ @ : + without leading or trailing spaces.",
         ),
     ];
     for (attribute, expected) in rows {

@@ -76,7 +76,8 @@ fn what_does_not_go_together_is_refused() {
         (
             json!({"taskDefinitionArn": "web:1"}),
             invalid(
-                "taskDefinitionArn does not go with primaryContainer, executionRoleArn, taskRoleArn, cpu, memory or cpuArchitecture.",
+                "taskDefinitionArn cannot be combined with primaryContainer, executionRoleArn, taskRoleArn, \
+                 cpu, memory or cpuArchitecture.",
             ),
         ),
         (

@@ -181,7 +181,7 @@ fn a_route_follows_the_service_until_it_is_not_wanted_any_more() {
     assert_eq!((balancers(&world).len(), world.state.elb().groups().count()), (0, 0));
     let (back, mut admission) = (revision.number().to_string(), world.admission());
     let refused = service_deployment::roll_back(None, Some("web"), Some(&back), &world.state, &mut admission);
-    assert!(refused.expect_err("refused").message.ends_with(" of the revision is gone."));
+    assert!(refused.expect_err("refused").message.ends_with(" of the revision no longer exists."));
 }
 
 #[test]
@@ -222,16 +222,17 @@ fn what_could_not_be_made_is_refused_before_somebody_needs_it() {
             own(json!({"webACLArn": "arn"})),
             "UnsupportedFeatureException: A webACLArn is not supported yet.".to_owned(),
         ),
-        (own(json!({"maxAlbCount": 0})), invalid("maxAlbCount has to be at least 1, is 0.")),
+        (own(json!({"maxAlbCount": 0})), invalid("maxAlbCount must be at least 1, is 0.")),
         (
             own(json!({"protocol": "HTTPS"})),
             invalid(
-                "The gateway edge speaks HTTPS, and there is no certificate for any.ecs.us-east-1.berth.example: import one for \
-                 *.ecs.us-east-1.berth.example, or tell controllers of an ACME server with --acme-directory.",
+                "The gateway edge uses HTTPS, but there is no certificate for \
+                 any.ecs.us-east-1.berth.example: import one for *.ecs.us-east-1.berth.example, or \
+                 configure an ACME server on the controllers with --acme-directory.",
             ),
         ),
         (json!({}), "ok".to_owned()),
-        (json!({}), invalid("A gateway with the name edge exists already.")),
+        (json!({}), invalid("A gateway with the name edge already exists.")),
         (json!({"name": "Edge"}), "ok".to_owned()),
     ];
     let mut world = shop();
@@ -241,29 +242,30 @@ fn what_could_not_be_made_is_refused_before_somebody_needs_it() {
     assert_eq!(
         verdict(create(&mut world, "web", json!({}))),
         invalid(
-            "No gateway is associated with the cluster default: make one with CreateGateway, and then call AssociateGatewayWithCluster."
+            "No gateway is associated with the cluster default: create one with CreateGateway, then call \
+             AssociateGatewayWithCluster."
         )
     );
     associate(&mut world, "edge");
     let rows = [
         (
             json!([{"portName": "web"}]),
-            invalid("The task definition has no port mapping with the name \"web\", which portName wants."),
+            invalid("The portName \"web\" does not match any port mapping in the task definition."),
         ),
-        (json!([{"portName": "names"}]), invalid("The port mapping names is not one TCP port.")),
+        (json!([{"portName": "names"}]), invalid("The port mapping names must be a single TCP port.")),
         (
             json!([{"portName": "http"}, {"portName": "http"}]),
             invalid("gatewayConnectors can have at most 1 item."),
         ),
         (
             json!([{"portName": "http", "deregistrationDelay": {"timeoutSeconds": 3_601}}]),
-            invalid("timeoutSeconds of deregistrationDelay is between 0 and 3600."),
+            invalid("timeoutSeconds of deregistrationDelay must be between 0 and 3600."),
         ),
         (
             json!([{"portName": "http", "filters": {"accessTypes": ["PRIVATE"]}}]),
             invalid(
-                "No gateway of these accessTypes is associated with the cluster default: make one with CreateGateway, and then call \
-                 AssociateGatewayWithCluster.",
+                "No gateway with these accessTypes is associated with the cluster default: create one with \
+                 CreateGateway, then call AssociateGatewayWithCluster.",
             ),
         ),
     ];

@@ -55,8 +55,8 @@ fn a_report_is_read_whole() {
 fn unknown_words_are_errors() {
     type Spoil = fn(&mut agent::TaskReport);
     let rows: [(Spoil, &str); 9] = [
-        (|report| report.task_id = "web".into(), "its id is not one"),
-        (|report| report.version = 0, "its version is 0, and versions count from 1"),
+        (|report| report.task_id = "web".into(), "its id is invalid"),
+        (|report| report.version = 0, "its version is 0, but versions start at 1"),
         (|report| report.last_status = "GONE".into(), "unknown status \"GONE\""),
         (|report| report.health_status = Some(9), "unknown health status 9"),
         (|report| report.stop_code = Some(99), "unknown stop code 99"),
@@ -70,7 +70,7 @@ fn unknown_words_are_errors() {
                 binding.container_port_range = Some("8000-8010".into());
                 binding.host_port_range = Some("49200-49209".into());
             },
-            "port ranges 8000-8010 and 49200-49209 of container \"web\" are not equally long",
+            "port ranges 8000-8010 and 49200-49209 of container \"web\" differ in length",
         ),
         (
             |report| report.containers[0].network_bindings[0].host_port = Some(65_536),

@@ -220,11 +220,13 @@ fn fargate_takes_what_it_takes_elsewhere() {
         (fargate(json!({"launchType": "EC2"})), "Assign public IP is not supported for this launch type."),
         (
             fargate(json!({"platformVersion": "2.0"})),
-            "PlatformUnknownException: The platform version 2.0 does not exist; there are LATEST, 1.4.0, 1.3.0.",
+            "PlatformUnknownException: The platform version 2.0 does not exist; available versions: LATEST, \
+             1.4.0, 1.3.0.",
         ),
         (
             fargate(json!({"platformVersion": "1.3.0", "taskDefinition": "roomy"})),
-            "PlatformTaskDefinitionIncompatibilityException: The platform version 1.3.0 has no ephemeralStorage; LATEST has.",
+            "PlatformTaskDefinitionIncompatibilityException: The platform version 1.3.0 does not support \
+             ephemeralStorage; use LATEST.",
         ),
         (
             fargate(json!({"placementStrategy": [{"type": "random"}]})),
@@ -293,8 +295,8 @@ fn what_is_not_there_yet_is_refused_and_what_is_off_is_not() {
     check_create(vec![
         (
             deployment(json!({"strategy": "BLUE_GREEN"})),
-            "The strategy BLUE_GREEN needs loadBalancers, each with an advancedConfiguration that names alternateTargetGroupArn and \
-             productionListenerRule, or a port that others reach by Service Connect.",
+            "The strategy BLUE_GREEN needs loadBalancers, each with an advancedConfiguration that names \
+             alternateTargetGroupArn and productionListenerRule, or a Service Connect port.",
         ),
         (breaker(false), "ok"),
         (breaker(true), "ok"),

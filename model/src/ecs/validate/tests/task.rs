@@ -90,7 +90,7 @@ fn calls_that_ecs_refuses_are_refused() {
         (json!({"taskDefinition": "shared"}), "ok"),
         (
             json!({"propagateTags": "SERVICE"}),
-            "Invalid value for propagateTags: only the tasks of a service can have the tags of one.",
+            "Invalid value for propagateTags: only the tasks of a service can inherit its tags.",
         ),
         (json!({"startedBy": "x".repeat(129)}), "startedBy must have at most 128 characters."),
         (

@@ -135,15 +135,15 @@ fn what_could_not_be_obeyed_is_refused() {
         (json!({"namespace": "none"}), "NamespaceNotFoundException: Namespace not found: none.".to_owned()),
         (
             one(json!({"portName": "web"})),
-            invalid("The task definition has no port mapping with the name \"web\", which portName wants."),
+            invalid("The portName \"web\" does not match any port mapping in the task definition."),
         ),
-        (one(json!({"portName": "names"})), invalid("The port mapping names is not one TCP port.")),
+        (one(json!({"portName": "names"})), invalid("The port mapping names must be a single TCP port.")),
         (
             one(json!({"discoveryName": "a b"})),
-            invalid("discoveryName \"a b\" has at most 64 letters, digits, hyphens and underscores."),
+            invalid("discoveryName \"a b\" can have at most 64 letters, digits, hyphens and underscores."),
         ),
-        (alias(json!({"port": 0})), invalid("port of clientAliases is between 1 and 65535, not 0.")),
-        (alias(json!({"dnsName": "a b"})), invalid("dnsName \"a b\" is no name that can be asked for.")),
+        (alias(json!({"port": 0})), invalid("port of clientAliases must be between 1 and 65535, not 0.")),
+        (alias(json!({"dnsName": "a b"})), invalid("dnsName \"a b\" is not a valid DNS name.")),
         (
             one(json!({"clientAliases": [{"port": 1}, {"port": 2}]})),
             invalid("clientAliases can have at most 1 items."),
@@ -154,12 +154,9 @@ fn what_could_not_be_obeyed_is_refused() {
         ),
         (
             one(json!({"tls": {"issuerCertificateAuthority": {}, "kmsKey": "k"}})),
-            later("kmsKey of tls, as keys of certificates are kept nowhere,"),
+            later("kmsKey of tls (certificate keys are not stored)"),
         ),
-        (
-            one(json!({"ingressPortOverride": 81})),
-            later("ingressPortOverride, as there is no proxy in the task,"),
-        ),
+        (one(json!({"ingressPortOverride": 81})), later("ingressPortOverride (tasks have no sidecar proxy)")),
     ];
     for (change, expected) in rows {
         assert_eq!(verdict(create(&mut world, "web", &change)), expected, "{change}");
@@ -176,7 +173,7 @@ fn of_two_that_want_one_name_at_once_the_second_gets_nothing() {
     assert!(matches!(world.try_apply(second.1), Err(Rejection::Stale { .. })));
     assert_eq!(world.state.services().count(), 1, "there is no service without its name");
     assert_eq!(world.state.discovery(), before.discovery());
-    let taken = "InvalidParameterException: discoveryName http is taken in the namespace shop.";
+    let taken = "InvalidParameterException: discoveryName http is already in use in the namespace shop.";
     assert_eq!(verdict(create(&mut world, "second", &named(json!({})))), taken);
 }
 

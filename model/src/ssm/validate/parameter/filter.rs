@@ -56,7 +56,7 @@ fn check_with(
     match filters.iter().find(|filter| !is_known(filter.key(), filter.option())) {
         None => Ok(()),
         Some(other) => {
-            Err(validation(format!("The filter {} {} is not known.", other.key(), other.option())))
+            Err(validation(format!("The filter {} {} is not supported.", other.key(), other.option())))
         }
     }
 }

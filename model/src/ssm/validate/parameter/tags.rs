@@ -54,7 +54,7 @@ fn change(known: &Parameter, set: BTreeMap<String, String>, removed: Vec<String>
 
 fn find_tagged<'a>(kind: &str, reference: &str, view: &'a State) -> Result<&'a Arc<Parameter>, ApiError> {
     if kind != KIND {
-        let text = format!("{kind} is not a valid resource type here: {KIND} is.");
+        let text = format!("{kind} is not a supported resource type: use {KIND}.");
         return Err(ApiError::new(Exception::InvalidResourceType, text));
     }
     let missing = || {

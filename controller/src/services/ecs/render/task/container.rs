@@ -107,7 +107,7 @@ fn managed_agents(task: &Task, status: ContainerStatus, is_connected: bool) -> V
     let (status, reason) = match status {
         ContainerStatus::Running if is_connected => (ContainerStatus::Running, None),
         ContainerStatus::Running => {
-            (ContainerStatus::Stopped, Some("The agent of the task is not connected.".to_owned()))
+            (ContainerStatus::Stopped, Some("The task's agent is not connected.".to_owned()))
         }
         ContainerStatus::Stopped => (ContainerStatus::Stopped, None),
         _ => (ContainerStatus::Pending, None),

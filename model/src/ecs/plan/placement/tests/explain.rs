@@ -108,7 +108,7 @@ fn the_closest_is_the_one_that_lacks_the_least() {
 #[test]
 fn counts_instances_by_what_was_in_the_way() {
     let refusals = refusals(&[(1, &[memory(8, 4)]), (2, &[memory(8, 1)]), (3, &[Reason::Disconnected])]);
-    let expected = "no place: 2 instances: memory; 1: agent not connected; closest \
+    let expected = "cannot be placed: 2 instances: memory; 1: agent not connected; closest \
                     00000000000000000000000000000001: memory 8 MiB needed, 4 MiB free";
     assert_eq!(refusals.summary(), expected);
     let both = [cpu(9, 1), memory(8, 4), Reason::Short(Shortage::TcpPort(8080))];

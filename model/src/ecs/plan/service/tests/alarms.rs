@@ -108,5 +108,5 @@ fn what_may_be_the_remedy_is_not_taken_back_and_the_service_says_so() {
     world.ring(AlarmState::Alarm);
     world.go_on(60);
     assert_eq!(world.record().status, ServiceDeploymentStatus::Successful);
-    assert!(world.has_said("ignores its alarms: errors was in the state ALARM when it began."));
+    assert!(world.has_said("is ignoring its alarms: errors was in the state ALARM when it started."));
 }

@@ -245,9 +245,9 @@ fn weights_that_somebody_changed_stop_the_next_step_until_they_are_put_back() {
     world.serve(120);
     assert_eq!(world.shares()[0], 200);
     let said: Vec<_> =
-        world.messages().into_iter().filter(|text| text.contains("does not move its traffic on")).collect();
+        world.messages().into_iter().filter(|text| text.contains("paused its traffic shift")).collect();
     assert_eq!(said.len(), 1, "{said:?}");
-    assert!(said[0].contains("was left with 50 % for it, and it gets"), "{said:?}");
+    assert!(said[0].contains("was set to send it 50 %, but it now receives"), "{said:?}");
     world.divide(500);
     world.serve(90);
     assert!(world.is_done());
@@ -369,5 +369,7 @@ fn a_divided_rule_fails_a_deployment_when_neither_group_has_tasks() {
     let refused = world.deploy(|_| {});
     world.serve(30);
     assert_eq!((world.shares()[0], world.of(refused).len(), world.wanted().len()), (300, 0, 3));
-    assert!(world.messages().iter().any(|text| text.contains("A deployment begins where one of them")));
+    assert!(
+        world.messages().iter().any(|text| text.contains("A deployment can only start when one of them"))
+    );
 }

@@ -86,17 +86,17 @@ fn containers_keep_to_the_ranges() {
     let retries = web("The health check 'retries' must be between 1 and 10.");
     let start = web("The health check 'startPeriod' must be between 0 and 300.");
     let command = web("The health check needs a command.");
-    let only_shell = web("The health check has nothing after CMD-SHELL.");
+    let only_shell = web("The health check needs a command after CMD-SHELL.");
     let swappiness = web("'swappiness' must be at least 0 and at most 100.");
-    let swap = web("'maxSwap' comes on top of 'memory': the container or the task needs that as well.");
+    let swap = web("'maxSwap' requires 'memory' on the container or the task.");
     let unlimited = |swap: i32| {
         let change = json!({"memory": null, "memoryReservation": 50, "linuxParameters": {"maxSwap": swap}});
         container(change)
     };
     let label = |name: &str| {
         format!(
-            "The label '{name}' is not for task definitions: agents tell by those that begin with 'berth.' whose a container or a \
-             volume is."
+            "The label '{name}' is not allowed in task definitions: labels that begin with 'berth.' are \
+             reserved for the agent."
         )
     };
     let ulimit = web("A ulimit needs a name, a softLimit and a hardLimit.");
@@ -142,11 +142,11 @@ fn containers_keep_to_the_ranges() {
         (role(secret_at("/run/secrets/a")), "ok"),
         (
             role(secret_at("/run/../a")),
-            "Invalid setting for container 'web'. '/run/../a' is no path that a secret can be a file at.",
+            "Invalid setting for container 'web'. '/run/../a' is not a valid path for a secret file.",
         ),
         (
             role(secret_at("/run/secrets/")),
-            "Invalid setting for container 'web'. '/run/secrets/' is no path that a secret can be a file at.",
+            "Invalid setting for container 'web'. '/run/secrets/' is not a valid path for a secret file.",
         ),
         (
             role(with(&secret, json!({"environment": [{"name": "A", "value": "b"}]}))),

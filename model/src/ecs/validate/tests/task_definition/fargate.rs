@@ -119,7 +119,7 @@ fn the_whole_keeps_to_its_limits() {
         (tags(51), "InvalidParameterException: A resource can have at most 50 tags, got 51."),
         (
             with(&ec2(), json!({"tags": [{"key": "a", "value": "b"}, {"key": "a", "value": "c"}]})),
-            "InvalidParameterException: Duplicate tag keys found: a is there more than once.",
+            "InvalidParameterException: Duplicate tag keys found: a is specified more than once.",
         ),
         (
             with(&ec2(), json!({"tags": [{"key": "AWS:x", "value": "b"}]})),
@@ -127,7 +127,7 @@ fn the_whole_keeps_to_its_limits() {
         ),
         (
             with(&ec2(), json!({"tags": [{"key": "a", "value": "{}"}]})),
-            "InvalidParameterException: Tag a may only have letters, numbers, spaces and + - = . _ : / @ in it.",
+            "InvalidParameterException: Tag a may only contain letters, numbers, spaces and + - = . _ : / @.",
         ),
         (with(&ec2(), json!({"placementConstraints": vec![constraint.clone(); 10]})), "ok"),
         (

@@ -72,8 +72,8 @@ fn networks_allow_what_their_mode_allows() {
         ),
         (
             ports("bridge", json!([{"containerPortRange": "8010-8000"}])),
-            "Invalid setting for container 'web'. Invalid 'containerPortRange' setting '8010-8000': it must be two \
-             ports from 1 to 65535 with a hyphen between them, the lower first.",
+            "Invalid setting for container 'web'. Invalid 'containerPortRange' setting '8010-8000': it must \
+             be two ports from 1 to 65535 separated by a hyphen, the lower first.",
         ),
         (
             ports("bridge", json!([{"containerPortRange": "1-9"}, {"containerPortRange": "9-10"}])),
