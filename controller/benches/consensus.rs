@@ -204,6 +204,8 @@ fn command(number: usize) -> Command {
         created_at: Timestamp::from_unix_ms(1),
         status: KeyStatus::Active,
         last_used_at: None,
+        user: None,
+        expires_at: None,
         description: String::new(),
     })
 }

@@ -187,6 +187,11 @@ pub(crate) enum Command {
     /// Manage access keys
     #[command(subcommand, alias = "keys")]
     Key(cmd::key::Key),
+    /// Test and manage permissions
+    #[command(subcommand)]
+    Iam(cmd::iam::Iam),
+    /// Show your identity, role and policies
+    Whoami,
     /// Print a bearer token for the gRPC API
     Token(cmd::token::Token),
     /// Inspect the controller's reconcilers

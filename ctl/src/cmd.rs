@@ -17,6 +17,7 @@ pub(crate) mod dev;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
+pub(crate) mod iam;
 pub(crate) mod init;
 pub(crate) mod instance;
 pub(crate) mod key;
@@ -39,6 +40,7 @@ pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod up;
 pub(crate) mod volume;
+pub(crate) mod whoami;
 
 /// Runs one command. The futures are boxed: together they would be as large as the largest of them.
 pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
@@ -65,6 +67,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Controller(controller) => Box::pin(controller.run(context)).await,
         Command::Backup(backup) => Box::pin(backup.run(context)).await,
         Command::Key(key) => Box::pin(key.run(context)).await,
+        Command::Iam(iam) => Box::pin(iam.run(context)).await,
+        Command::Whoami => Box::pin(whoami::run(context)).await,
         Command::Token(token) => token.run(context),
         Command::Parameter(parameter) => Box::pin(parameter.run(context)).await,
         Command::Secret(secret) => Box::pin(secret.run(context)).await,

@@ -26,7 +26,7 @@ use crate::elbv2::{self, StandingNote};
 use crate::iam::access_key::AccessKey;
 use crate::iam::{IdentityProvider, Role};
 use crate::logs::LogGroup;
-use crate::secretsmanager::command::{ChangeSecret, MoveSecretStage};
+use crate::secretsmanager::command::{ChangeSecret, MoveSecretStage, SetSecretPolicy};
 use crate::ssm::command::{LabelParameter, PutParameter, TagParameter};
 use crate::{acm, application_autoscaling, cloudwatch, codedeploy, servicediscovery, volume};
 
@@ -215,6 +215,10 @@ pub enum Command {
     Gateway(gateway::Command),
     /// Changes persistent volumes.
     Volume(Box<volume::Command>),
+    /// Changes users, groups, managed policies or instance profiles.
+    Iam(Box<crate::iam::command::Command>),
+    /// Sets or removes the resource policy of a secret.
+    SetSecretPolicy(Box<SetSecretPolicy>),
 }
 
 /// A command for a region.
@@ -256,6 +260,7 @@ impl Command {
                 | Self::PutAccessKey(_)
                 | Self::DeleteAccessKey(_)
                 | Self::NoteKeyUse(_)
+                | Self::Iam(_)
                 | Self::RaiseLevel(_)
                 | Self::InRegion(_)
         )

@@ -103,6 +103,8 @@ impl Context<'_> {
             Command::NoteTask(note) => task::note(self, note),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
+            Command::Iam(command) => iam::apply::entity::apply(self, command),
+            Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
             Command::PutRole(role) => iam::apply::put_role(self, role),
             Command::DeleteRole(name) => iam::apply::delete_role(self, name),
             Command::PutIdentityProvider(provider) => iam::apply::put_provider(self, provider),

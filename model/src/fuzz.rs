@@ -11,11 +11,12 @@ use crate::core::arn::Scope;
 use crate::core::schedule::Schedule;
 use crate::core::time::Timestamp;
 use crate::ecs::attribute::expression::Expression as Placement;
-use crate::iam::trust::is_policy;
 use crate::logs::pattern::Pattern;
 
+mod policy;
 pub mod queries;
 
+pub use policy::policy;
 pub use queries::queries;
 
 /// Any text, as each of them: it is read or refused, and what was read can be used. Gives how many could read it.
@@ -51,7 +52,7 @@ pub fn text(text: &str) -> usize {
         search.is_ok(),
         queries(text),
         placement.is_ok(),
-        is_policy(text),
+        policy(text),
         is_app_spec(text),
     ];
     read.into_iter().filter(|is| *is).count()

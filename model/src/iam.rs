@@ -1,19 +1,37 @@
-//! Roles of IAM, and who vouches for those that assume them. It is kept and told; what a role's policies allow is enforced nowhere. Only
-//! who comes with the word of an identity provider is held against the trust policy of the role ([`trust`]): nobody else knows him.
+//! IAM: roles, users, groups, policies, access keys and identity providers. They belong to the installation, not to a region.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use self::entity::{Group, InstanceProfile, ManagedPolicy, User};
+use self::policy::Document;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
 
 pub mod access_key;
 pub(crate) mod apply;
+pub mod built_in;
+pub mod command;
+pub mod entity;
 pub mod limits;
+pub mod policy;
+pub mod preset;
 pub mod trust;
 pub mod validate;
 mod view;
+
+/// The entities other than roles, each by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Tables {
+    pub(crate) users: OrdMap<String, Arc<User>>,
+    pub(crate) groups: OrdMap<String, Arc<Group>>,
+    pub(crate) policies: OrdMap<String, Arc<ManagedPolicy>>,
+    pub(crate) instance_profiles: OrdMap<String, Arc<InstanceProfile>>,
+}
 
 /// A role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +47,7 @@ pub struct Role {
     /// For people.
     pub description: String,
     /// Who may assume it, as it was given.
-    pub trust: String,
+    pub trust: Document,
     /// How long a session of it may last.
     pub max_session_s: u32,
     /// What people mark it with.
@@ -37,7 +55,10 @@ pub struct Role {
     /// ARNs of the policies that are attached.
     pub attached: BTreeSet<String>,
     /// Its own policies by name, as they were given.
-    pub inline: BTreeMap<String, String>,
+    pub inline: BTreeMap<String, Document>,
+    /// The ARN of its permissions boundary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boundary: Option<String>,
     /// Counts up with every change.
     pub generation: Generation,
 }
@@ -55,4 +76,22 @@ pub struct IdentityProvider {
     pub created_at: Timestamp,
     /// What people mark it with.
     pub tags: BTreeMap<String, String>,
+}
+
+// === impl Tables ===
+
+impl Tables {
+    pub(crate) fn is_empty(&self) -> bool {
+        let Self { users, groups, policies, instance_profiles } = self;
+        users.is_empty() && groups.is_empty() && policies.is_empty() && instance_profiles.is_empty()
+    }
+}
+
+// === impl Role ===
+
+impl Role {
+    /// Whether it has a managed policy, an inline policy or a permissions boundary.
+    pub fn has_policies(&self) -> bool {
+        !self.attached.is_empty() || !self.inline.is_empty() || self.boundary.is_some()
+    }
 }

@@ -15,7 +15,7 @@ use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 12;
+pub const KNOWN: u32 = 13;
 
 // === impl State ===
 
@@ -100,6 +100,9 @@ impl Command {
             }
             Self::CreateService(service) if is_stateful(&service.spec) => 12,
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_stateful(spec)) => 12,
+            Self::Iam(_) | Self::SetSecretPolicy(_) => 13,
+            Self::PutAccessKey(key) if key.is_limited() => 13,
+            Self::PutRole(role) if role.boundary.is_some() => 13,
             Self::PutRole(_)
             | Self::DeleteRole(_)
             | Self::PutIdentityProvider(_)

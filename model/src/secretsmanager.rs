@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use self::limits::SECRET_VERSIONS;
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
+use crate::iam::policy::Document;
 
 pub(crate) mod apply;
 pub(crate) mod command;
@@ -61,6 +62,9 @@ pub struct Secret {
     /// Tags by their keys.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
+    /// Its resource policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<Document>,
 }
 
 // === impl Secret ===
@@ -149,6 +153,7 @@ mod tests {
             versions: Vec::new(),
             generation: 1,
             tags: BTreeMap::new(),
+            policy: None,
         }
     }
 

@@ -96,6 +96,9 @@ pub struct State {
     /// By URL without the scheme.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) identity_providers: OrdMap<String, Arc<IdentityProvider>>,
+    /// Users, groups, managed policies and instance profiles.
+    #[serde(default, skip_serializing_if = "crate::iam::Tables::is_empty")]
+    pub(crate) iam: crate::iam::Tables,
     /// Load balancers.
     #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
     pub(crate) elb: elbv2::Tables,

@@ -142,6 +142,7 @@ fn code_of(exception: Exception) -> Code {
         Exception::Validation
         | Exception::InvalidResourceType
         | Exception::MalformedPolicyDocument
+        | Exception::PublicPolicy
         | Exception::InvalidConfigurationRequest
         | Exception::InvalidSecurityGroup
         | Exception::DeploymentCompleted

@@ -221,6 +221,7 @@ impl Shared {
                 (Err(error), None) => return Err(error.into()),
             };
             let tasks = tasks_of(&command);
+            let is_iam = matches!(command, Command::Iam(_) | Command::PutRole(_));
             let command = view.addressed(command);
             let proposed = match term {
                 Some(term) => self.parts.consensus.propose_in(term, command).await,
@@ -238,7 +239,7 @@ impl Shared {
                     let after = self.caught_up(revision).await?.in_region(caller.region.as_ref());
                     return Ok(Made { outcome, before: view, view: after });
                 }
-                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection) => {
+                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_iam) => {
                     lost += 1;
                     debug!(%rejection, lost, "conflict with a concurrent request; retrying");
                 }
@@ -284,8 +285,10 @@ fn started_none(outcome: &Outcome, tasks: usize) -> bool {
 }
 
 /// How often it is decided again on a newer state, which may come to something else.
-fn races(rejection: &Rejection) -> usize {
+fn races(rejection: &Rejection, is_iam: bool) -> usize {
     match rejection {
+        // Terraform attaches the policies of a role in parallel, and one request wins each round.
+        Rejection::Stale { .. } if is_iam => RACES_PER_REGISTRATION,
         Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
         // One of those that race has it each time.
         Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,

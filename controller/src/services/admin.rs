@@ -111,6 +111,10 @@ impl Admin for Handlers {
         keys::create(self, request).await
     }
 
+    async fn who_am_i(&self, request: Request<pb::WhoAmIRequest>) -> Answer<pb::WhoAmIResponse> {
+        keys::caller(self, request).await
+    }
+
     async fn list_access_keys(
         &self,
         _: Request<pb::ListAccessKeysRequest>,

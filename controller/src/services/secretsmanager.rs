@@ -253,12 +253,38 @@ impl Secrets for Handlers {
         &self,
         request: Request<pb::GetResourcePolicyRequest>,
     ) -> Answer<pb::GetResourcePolicyResponse> {
-        self.read(request, |request, view| {
-            let secret = validate::find(request.secret_id(), view)?;
-            let arn = Some(validate::arn(secret, view.scope()));
-            Ok(pb::GetResourcePolicyResponse { arn, name: Some(secret.name.clone()) })
-        })
+        self.read(request, |request, view| validate::policy::get(request, view)).await
+    }
+
+    async fn put_resource_policy(
+        &self,
+        request: Request<pb::PutResourcePolicyRequest>,
+    ) -> Answer<pb::PutResourcePolicyResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::policy::put(request, view),
+            |(arn, name), _| Ok(pb::PutResourcePolicyResponse { arn: Some(arn), name: Some(name) }),
+        )
         .await
+    }
+
+    async fn delete_resource_policy(
+        &self,
+        request: Request<pb::DeleteResourcePolicyRequest>,
+    ) -> Answer<pb::DeleteResourcePolicyResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::policy::delete(request, view),
+            |(arn, name), _| Ok(pb::DeleteResourcePolicyResponse { arn: Some(arn), name: Some(name) }),
+        )
+        .await
+    }
+
+    async fn validate_resource_policy(
+        &self,
+        request: Request<pb::ValidateResourcePolicyRequest>,
+    ) -> Answer<pb::ValidateResourcePolicyResponse> {
+        self.read(request, |request, view| validate::policy::check(request, view)).await
     }
 
     async fn get_random_password(

@@ -123,7 +123,9 @@ impl SecurityTokens for Handlers {
         let (subject, audience) = (first("sub"), first("aud"));
         let arn = view.scope().identity_provider(&provider.place);
         let visitor = Visitor { provider: &arn, place: &provider.place, claims };
-        let role = role_of(request.role_arn(), &view).filter(|role| admits(&role.trust, &visitor));
+        let mut context = berth_model::iam::policy::Context::default();
+        context.set_time(shared.now());
+        let role = role_of(request.role_arn(), &view).filter(|role| admits(&role.trust, &visitor, context));
         let role = role.ok_or_else(|| denied("Not authorized to perform sts:AssumeRoleWithWebIdentity"))?;
         let asked = Asked {
             role: &role.name,

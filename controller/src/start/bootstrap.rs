@@ -119,6 +119,8 @@ fn bootstrap(identity: &ClusterIdentity, now: Timestamp, entropy: &Entropy) -> R
         created_at: now,
         status: KeyStatus::Active,
         last_used_at: None,
+        user: None,
+        expires_at: None,
         description: String::new(),
     };
     Ok(Bootstrap {

@@ -26,6 +26,8 @@ use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
 use berth_proto::elb::v2::rules_client::RulesClient;
 use berth_proto::elb::v2::tags_client::TagsClient as ElbTagsClient;
 use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
+use berth_proto::iam::v1 as iam;
+use berth_proto::iam::v1::simulations_client::SimulationsClient;
 use berth_proto::scheduler::v1 as scheduler;
 use berth_proto::scheduler::v1::scheduler_client::SchedulerClient;
 use berth_proto::secretsmanager::v1 as secretsmanager;
@@ -208,6 +210,7 @@ operations! { admin, AdminClient:
     ReadUsageRequest => ReadUsageResponse by read_usage, safe;
     DescribeLoadRequest => DescribeLoadResponse by describe_load, safe;
     CreateAccessKeyRequest => CreateAccessKeyResponse by create_access_key, never;
+    WhoAmIRequest => WhoAmIResponse by who_am_i, safe;
     ListAccessKeysRequest => ListAccessKeysResponse by list_access_keys, safe;
     UpdateAccessKeyRequest => UpdateAccessKeyResponse by update_access_key, safe;
     DeleteAccessKeyRequest => DeleteAccessKeyResponse by delete_access_key, never;
@@ -217,6 +220,11 @@ operations! { admin, AdminClient:
     DeleteSecurityGroupRequest => DeleteSecurityGroupResponse by delete_security_group, never;
     DescribeNamesRequest => DescribeNamesResponse by describe_names, safe;
 }
+
+operations! { iam, SimulationsClient:
+    SimulatePrincipalPolicyRequest => SimulatePolicyResponse by simulate_principal_policy, safe;
+}
+described! { "berth.iam.v1", iam: SimulatePrincipalPolicyRequest, SimulatePolicyResponse }
 
 // What is registered or put again is as it was.
 operations! { autoscaling, ScalableTargetsClient:
@@ -390,6 +398,7 @@ described! { "berth.admin.v1", admin:
     ListControllersRequest, ListControllersResponse, RemoveControllerRequest, RemoveControllerResponse,
     ListReconcilersRequest, ListReconcilersResponse, RollBackServiceRequest, RollBackServiceResponse,
     WatchEventsRequest, Event, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, SaveBackupRequest, BackupPart,
+    WhoAmIRequest, WhoAmIResponse,
     CreateAccessKeyRequest, CreateAccessKeyResponse, ListAccessKeysRequest, ListAccessKeysResponse,
     UpdateAccessKeyRequest, UpdateAccessKeyResponse, DeleteAccessKeyRequest, DeleteAccessKeyResponse,
     CreateSecurityGroupRequest, CreateSecurityGroupResponse, ChangeSecurityGroupRequest, ChangeSecurityGroupResponse,

@@ -1,29 +1,19 @@
 //! `berth key`: who may call.
 
-use berth_proto::admin::v1::{
-    CreateAccessKeyRequest, DeleteAccessKeyRequest, ListAccessKeysRequest, UpdateAccessKeyRequest,
-};
+use berth_proto::admin::v1::{DeleteAccessKeyRequest, ListAccessKeysRequest, UpdateAccessKeyRequest};
 use clap::Subcommand;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::view;
 
+mod create;
+
 /// Access keys: who may call
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
     /// Create an access key; its secret is shown once
-    #[command(after_help = "\
-A key works for the CLI, the console, AWS clients and gRPC (see `berth token`).
-
-Examples:
-  berth key create --description 'deploy pipeline'
-  AWS_ENDPOINT_URL=http://c1:7402 AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... aws ecs list-clusters")]
-    Create {
-        /// Description
-        #[arg(long, default_value = "", value_name = "TEXT")]
-        description: String,
-    },
+    Create(create::Create),
     /// List access keys, without their secrets
     #[command(visible_alias = "ls")]
     List,
@@ -51,20 +41,7 @@ impl Key {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         let client = context.connect()?.client;
         match self {
-            Self::Create { description } => {
-                let made = client.call(CreateAccessKeyRequest { description }).await?;
-                let id = made.access_key.as_ref().map(|key| key.access_key_id.clone()).unwrap_or_default();
-                context.output.result(
-                    &made,
-                    || vec![id.clone()],
-                    || {
-                        context
-                            .output
-                            .table(&view::key::made(&id, &made.secret_access_key), "There is no key.")
-                    },
-                )?;
-                context.output.note("Keep the secret: nobody can show it again.");
-            }
+            Self::Create(create) => create.run(context, &client).await?,
             Self::List => {
                 let response = client.call(ListAccessKeysRequest {}).await?;
                 context.output.result(

@@ -3,7 +3,7 @@
 use berth_proto::admin::v1::AccessKey;
 
 use crate::table::{Cell, Keep, Table};
-use crate::time::age;
+use crate::time::{age, span_ms, unix_ms};
 
 /// One line a key.
 pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
@@ -11,6 +11,7 @@ pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
         ("ACCESS KEY", Keep::Always),
         ("ROLE", Keep::Always),
         ("ENABLED", Keep::Always),
+        ("EXPIRES", Keep::Always),
         ("LAST USED", Keep::IfRoom(1)),
         ("AGE", Keep::IfRoom(2)),
         ("DESCRIPTION", Keep::Sentence(3)),
@@ -18,14 +19,33 @@ pub(crate) fn keys(keys: &[AccessKey], now_unix_ms: i64) -> Table {
     for key in keys {
         table.row([
             key.access_key_id.as_str().into(),
-            key.role.as_str().into(),
+            role(key).into(),
             Cell::status(if key.enabled { "yes" } else { "no" }),
+            expiry(key, now_unix_ms).into(),
             age(key.last_used_at.as_ref(), now_unix_ms).into(),
             age(key.created_at.as_ref(), now_unix_ms).into(),
             key.description.as_str().into(),
         ]);
     }
     table
+}
+
+/// The role of a key, with the cluster or the user that determines its rights.
+pub(crate) fn role(key: &AccessKey) -> String {
+    match (&key.cluster, &key.user) {
+        (Some(cluster), _) => format!("{} ({cluster})", key.role),
+        (None, Some(user)) if key.role == "user" => format!("user ({user})"),
+        (None, _) => key.role.clone(),
+    }
+}
+
+/// How long a key still works.
+pub(crate) fn expiry(key: &AccessKey, now_unix_ms: i64) -> String {
+    match key.expires_at.as_ref().map(|at| unix_ms(at) - now_unix_ms) {
+        None => "never".to_owned(),
+        Some(..=0) => "expired".to_owned(),
+        Some(left_ms) => format!("in {}", span_ms(left_ms)),
+    }
 }
 
 /// A new key, the only time that its secret is shown.

@@ -18,7 +18,8 @@ use berth_proto::admin::v1::{
     ListAccessKeysResponse, ListControllersRequest, ListControllersResponse, ListReconcilersRequest,
     ListReconcilersResponse, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, RemoveControllerRequest,
     RemoveControllerResponse, RollBackServiceRequest, RollBackServiceResponse, SaveBackupRequest,
-    UpdateAccessKeyRequest, UpdateAccessKeyResponse, WatchEventsRequest, conduit_request,
+    UpdateAccessKeyRequest, UpdateAccessKeyResponse, WatchEventsRequest, WhoAmIRequest, WhoAmIResponse,
+    conduit_request,
 };
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
 use berth_proto::ecs::v1::clusters_server::{Clusters, ClustersServer};
@@ -356,6 +357,7 @@ impl Admin for Server {
         read_usage(ReadUsageRequest) -> ReadUsageResponse;
         describe_load(DescribeLoadRequest) -> DescribeLoadResponse;
         create_access_key(CreateAccessKeyRequest) -> CreateAccessKeyResponse;
+        who_am_i(WhoAmIRequest) -> WhoAmIResponse;
         list_access_keys(ListAccessKeysRequest) -> ListAccessKeysResponse;
         update_access_key(UpdateAccessKeyRequest) -> UpdateAccessKeyResponse;
         delete_access_key(DeleteAccessKeyRequest) -> DeleteAccessKeyResponse;

@@ -101,6 +101,8 @@ pub enum Exception {
     DeleteConflict,
     /// A policy cannot be read.
     MalformedPolicyDocument,
+    /// A resource policy allows every principal, and the request blocks such policies.
+    PublicPolicy,
     /// Nobody vouches for the holder of a token.
     InvalidIdentityToken,
     /// The token of an identity provider is over.
@@ -300,6 +302,7 @@ impl Exception {
             Self::EntityAlreadyExists => "EntityAlreadyExistsException",
             Self::DeleteConflict => "DeleteConflictException",
             Self::MalformedPolicyDocument => "MalformedPolicyDocumentException",
+            Self::PublicPolicy => "PublicPolicyException",
             Self::InvalidIdentityToken => "InvalidIdentityTokenException",
             Self::TokenExpired => "ExpiredTokenException",
             Self::GroupDuplicate => "InvalidGroup.Duplicate",

@@ -7,6 +7,7 @@ use crate::command::{Rejection, Reply};
 use crate::iam::{IdentityProvider, Role};
 
 pub(crate) mod access_key;
+pub(crate) mod entity;
 
 /// Void unless its generation is the next.
 pub(crate) fn put_role(context: &mut Context<'_>, role: &Role) -> Reply {

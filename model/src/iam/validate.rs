@@ -1,4 +1,4 @@
-//! IAM: what may be asked of roles and of identity providers. The texts are IAM's where it has one.
+//! Validation of IAM requests: roles, identity providers, and the checks that all entities share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,22 +6,31 @@ use berth_proto::iam::v1 as pb;
 
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
+use crate::core::page::Page;
 use crate::core::tag;
-use crate::iam::limits::{ATTACHED_POLICIES, IDENTITY_PROVIDERS, ROLES};
-use crate::iam::trust::is_policy;
-use crate::iam::{IdentityProvider, Role};
+use crate::iam::entity::Header;
+use crate::iam::limits::{IDENTITY_PROVIDERS, ROLES, TRUST_SIZE, WHITE_SPACE_FACTOR};
+use crate::iam::policy::{Document, Kind};
+use crate::iam::{self, IdentityProvider, Role};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 pub mod access_key;
+pub mod group;
+pub mod identity;
+pub mod instance_profile;
+pub mod managed_policy;
+pub mod simulation;
+pub mod user;
 
 /// Characters of names and texts. Source: IAM API, `CreateRole`, `PutRolePolicy`, and IAM's quotas.
 const NAME_LENGTH: usize = 64;
-const POLICY_NAME_LENGTH: usize = 128;
+const LONG_NAME_LENGTH: usize = 128;
 const DESCRIPTION_LENGTH: usize = 1_000;
 const PATH_LENGTH: usize = 512;
-const TRUST_LENGTH: usize = 4_096;
-const INLINE_LENGTH: usize = 10_240;
+/// The default and the highest `MaxItems`. Source: IAM API, `ListRoles`.
+const PAGE: i32 = 100;
+const LONGEST_PAGE: i32 = 1_000;
 /// How long sessions may last at most. Source: IAM API, `CreateRole`.
 const SESSION_S: std::ops::RangeInclusive<i32> = 3_600..=43_200;
 /// Of an identity provider. Source: IAM API, `CreateOpenIDConnectProvider`.
@@ -36,33 +45,20 @@ pub fn create_role(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let name = checked_name("roleName", request.role_name(), NAME_LENGTH)?;
-    if view.roles().any(|role| role.name.eq_ignore_ascii_case(name)) {
-        let text = format!("Role with name {name} already exists.");
-        return Err(ApiError::new(Exception::EntityAlreadyExists, text));
-    }
-    if view.roles().count() >= ROLES {
-        return Err(ApiError::new(
-            Exception::LimitExceeded,
-            format!("Cannot exceed quota for RolesPerAccount: {ROLES}"),
-        ));
-    }
-    if request.permissions_boundary.is_some() {
-        let text =
-            "PermissionsBoundary: what a role may do is enforced nowhere here, so it cannot be bounded.";
-        return Err(ApiError::new(Exception::UnsupportedFeature, text));
-    }
-    let digits = format!("{:032X}", admission.ids.number());
+    check_unused("Role", name, view.roles().map(|role| &role.name))?;
+    check_quota("RolesPerAccount", view.roles().count() + 1, ROLES)?;
     let role = Role {
         name: name.to_owned(),
         path: path(request.path.as_deref())?,
-        id: format!("AROA{}", &digits[..17]),
+        id: new_id("AROA", admission),
         created_at: admission.now,
         description: description(request.description())?,
-        trust: document(request.assume_role_policy_document(), TRUST_LENGTH)?,
+        trust: document(request.assume_role_policy_document(), Kind::Trust, TRUST_SIZE)?,
         max_session_s: session_s(request.max_session_duration)?.unwrap_or(3_600),
         tags: tags(&request.tags)?,
         attached: BTreeSet::new(),
         inline: BTreeMap::new(),
+        boundary: identity::boundary(request.permissions_boundary.as_deref(), view)?,
         generation: 1,
     };
     Ok((role.name.clone(), Command::PutRole(Box::new(role))))
@@ -86,96 +82,28 @@ pub fn update_role(request: &pb::UpdateRoleRequest, view: &State) -> Accepted<()
     Ok(next(role))
 }
 
+/// UpdateRoleDescription.
+pub fn update_description(request: &pb::UpdateRoleDescriptionRequest, view: &State) -> Accepted<String> {
+    let mut role = role(request.role_name.as_deref(), view)?.clone();
+    role.description = description(request.description())?;
+    Ok((role.name.clone(), next(role).1))
+}
+
 /// UpdateAssumeRolePolicy.
 pub fn update_trust(request: &pb::UpdateAssumeRolePolicyRequest, view: &State) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
-    role.trust = document(request.policy_document(), TRUST_LENGTH)?;
+    role.trust = document(request.policy_document(), Kind::Trust, TRUST_SIZE)?;
     Ok(next(role))
 }
 
 /// DeleteRole.
 pub fn delete_role(request: &pb::DeleteRoleRequest, view: &State) -> Accepted<()> {
     let role = role(request.role_name.as_deref(), view)?;
-    if !role.attached.is_empty() {
-        let text = "Cannot delete entity, must detach all policies first.";
-        return Err(ApiError::new(Exception::DeleteConflict, text));
-    }
-    if !role.inline.is_empty() {
-        let text = "Cannot delete entity, must delete policies first.";
-        return Err(ApiError::new(Exception::DeleteConflict, text));
+    check_no_policies(&role.attached, &role.inline)?;
+    if view.instance_profiles().any(|profile| profile.role.as_ref() == Some(&role.name)) {
+        return Err(conflict("Cannot delete entity, must remove roles from instance profile first."));
     }
     Ok(((), Command::DeleteRole(role.name.clone())))
-}
-
-/// AttachRolePolicy. Policies are AWS's own or elsewhere: only their names are kept.
-pub fn attach(request: &pb::AttachRolePolicyRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    let arn = request.policy_arn();
-    let is_policy =
-        arn.starts_with("arn:") && arn.split(':').nth(5).is_some_and(|it| it.starts_with("policy/"));
-    if !is_policy {
-        return Err(ApiError::invalid(format!("ARN {arn} is not valid.")));
-    }
-    role.attached.insert(arn.to_owned());
-    if role.attached.len() > ATTACHED_POLICIES {
-        let text = format!("Cannot exceed quota for PoliciesPerRole: {ATTACHED_POLICIES}");
-        return Err(ApiError::new(Exception::LimitExceeded, text));
-    }
-    Ok(next(role))
-}
-
-/// DetachRolePolicy.
-pub fn detach(request: &pb::DetachRolePolicyRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    let arn = request.policy_arn();
-    if !role.attached.remove(arn) {
-        return Err(missing(format!("Policy {arn} was not found.")));
-    }
-    Ok(next(role))
-}
-
-/// PutRolePolicy.
-pub fn put_policy(request: &pb::PutRolePolicyRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    let name = checked_name("policyName", request.policy_name(), POLICY_NAME_LENGTH)?;
-    role.inline.insert(name.to_owned(), document(request.policy_document(), INLINE_LENGTH)?);
-    if role.inline.values().map(String::len).sum::<usize>() > INLINE_LENGTH {
-        let text = format!("Maximum policy size of {INLINE_LENGTH} bytes exceeded for role {}", role.name);
-        return Err(ApiError::new(Exception::LimitExceeded, text));
-    }
-    Ok(next(role))
-}
-
-/// GetRolePolicy: the document.
-pub fn policy<'a>(request: &pb::GetRolePolicyRequest, view: &'a State) -> Result<&'a str, ApiError> {
-    let role = role(request.role_name.as_deref(), view)?;
-    let name = request.policy_name();
-    role.inline.get(name).map(String::as_str).ok_or_else(|| no_policy(name))
-}
-
-/// DeleteRolePolicy.
-pub fn delete_policy(request: &pb::DeleteRolePolicyRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    let name = request.policy_name();
-    role.inline.remove(name).ok_or_else(|| no_policy(name))?;
-    Ok(next(role))
-}
-
-/// TagRole.
-pub fn tag_role(request: &pb::TagRoleRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    role.tags = tag::update(&role.tags, tags(&request.tags)?, &[], |_| {
-        let text = format!("The number of tags has reached the maximum limit: {}.", tag::TAGS_PER_RESOURCE);
-        ApiError::new(Exception::LimitExceeded, text)
-    })?;
-    Ok(next(role))
-}
-
-/// UntagRole.
-pub fn untag_role(request: &pb::UntagRoleRequest, view: &State) -> Accepted<()> {
-    let mut role = role(request.role_name.as_deref(), view)?.clone();
-    role.tags.retain(|key, _| !request.tag_keys.contains(key));
-    Ok(next(role))
 }
 
 /// CreateOpenIDConnectProvider.
@@ -237,16 +165,95 @@ pub fn delete_provider(request: &pb::DeleteOpenIdConnectProviderRequest, view: &
     Ok(((), Command::DeleteIdentityProvider(provider(request.arn(), view)?.place.clone())))
 }
 
+/// One page of items that are sorted by `key`. The marker is the key of the last item.
+pub fn page<T, K: AsRef<str>>(
+    items: impl IntoIterator<Item = T>,
+    key: impl Fn(&T) -> K,
+    marker: Option<&str>,
+    max_items: Option<i32>,
+) -> Page<T> {
+    let mut rest = items.into_iter().filter(|item| marker.is_none_or(|marker| key(item).as_ref() > marker));
+    let items: Vec<T> = rest.by_ref().take(page_length(max_items)).collect();
+    let next_token = rest.next().and_then(|_| items.last()).map(|last| key(last).as_ref().to_owned());
+    Page { items, next_token }
+}
+
+fn page_length(max_items: Option<i32>) -> usize {
+    usize::try_from(max_items.unwrap_or(PAGE).clamp(1, LONGEST_PAGE)).unwrap_or(1)
+}
+
+fn command(command: iam::command::Command) -> Command {
+    Command::Iam(Box::new(command))
+}
+
+fn new_id(prefix: &str, admission: &mut Admission) -> String {
+    format!("{prefix}{}", &format!("{:032X}", admission.ids.number())[..17])
+}
+
+fn new_header(
+    prefix: &str,
+    name: &str,
+    given_path: Option<&str>,
+    given_tags: &[pb::Tag],
+    admission: &mut Admission,
+) -> Result<Header, ApiError> {
+    Ok(Header {
+        name: name.to_owned(),
+        path: path(given_path)?,
+        id: new_id(prefix, admission),
+        created_at: admission.now,
+        tags: tags(given_tags)?,
+        generation: 1,
+    })
+}
+
+fn check_unused<'a>(
+    kind: &str,
+    name: &str,
+    mut used: impl Iterator<Item = &'a String>,
+) -> Result<(), ApiError> {
+    if used.any(|other| other.eq_ignore_ascii_case(name)) {
+        return Err(ApiError::new(
+            Exception::EntityAlreadyExists,
+            format!("{kind} with name {name} already exists."),
+        ));
+    }
+    Ok(())
+}
+
+fn check_quota(quota: &str, count: usize, limit: usize) -> Result<(), ApiError> {
+    if count > limit {
+        return Err(ApiError::new(
+            Exception::LimitExceeded,
+            format!("Cannot exceed quota for {quota}: {limit}"),
+        ));
+    }
+    Ok(())
+}
+
+fn check_no_policies(
+    attached: &BTreeSet<String>,
+    inline: &BTreeMap<String, Document>,
+) -> Result<(), ApiError> {
+    if !attached.is_empty() {
+        return Err(conflict("Cannot delete entity, must detach all policies first."));
+    }
+    if !inline.is_empty() {
+        return Err(conflict("Cannot delete entity, must delete policies first."));
+    }
+    Ok(())
+}
+
+fn conflict(text: &str) -> ApiError {
+    ApiError::new(Exception::DeleteConflict, text)
+}
+
 fn next(role: Role) -> ((), Command) {
     ((), Command::PutRole(Box::new(Role { generation: role.generation + 1, ..role })))
 }
 
 fn missing(text: String) -> ApiError {
     ApiError::new(Exception::NoSuchEntity, text)
-}
-
-fn no_policy(name: &str) -> ApiError {
-    missing(format!("The role policy with name {name} cannot be found."))
 }
 
 fn checked_name<'a>(member: &str, name: &'a str, length: usize) -> Result<&'a str, ApiError> {
@@ -292,20 +299,29 @@ fn session_s(given: Option<i32>) -> Result<Option<u32>, ApiError> {
     }
 }
 
-fn document(text: &str, length: usize) -> Result<String, ApiError> {
-    if text.len() > length {
-        return Err(ApiError::new(
-            Exception::LimitExceeded,
-            format!("The policy has more than {length} characters."),
-        ));
-    }
-    if !is_policy(text) {
-        let text = "This policy is not JSON with statements that have an Effect of Allow or Deny.";
-        return Err(ApiError::new(Exception::MalformedPolicyDocument, text));
-    }
-    Ok(text.to_owned())
+/// Parses a policy that may have `size` characters besides white space.
+fn document(text: &str, kind: Kind, size: usize) -> Result<Document, ApiError> {
+    let bytes = size * WHITE_SPACE_FACTOR;
+    let document = (text.len() <= bytes).then(|| Document::parse(text, kind)).transpose()?;
+    document.filter(|document| document.size() <= size).ok_or_else(|| {
+        let text =
+            format!("The policy has more than {size} characters, or {bytes} bytes including white space.");
+        ApiError::new(Exception::LimitExceeded, text)
+    })
+}
+
+/// Adds and removes tags.
+fn retag(current: &mut BTreeMap<String, String>, put: &[pb::Tag], remove: &[String]) -> Result<(), ApiError> {
+    *current = tag::update(current, tags(put)?, remove, |_| {
+        let text = format!("The number of tags has reached the maximum limit: {}.", tag::TAGS_PER_RESOURCE);
+        ApiError::new(Exception::LimitExceeded, text)
+    })?;
+    Ok(())
 }
 
 fn tags(given: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
     tag::of_pairs(given.iter().map(|tag| (tag.key(), tag.value())))
 }
+
+#[cfg(test)]
+mod tests;

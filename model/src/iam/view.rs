@@ -1,7 +1,11 @@
-//! Read-only queries on the state of IAM.
+//! Read-only queries on the state of IAM. Only the root state has these tables, not that of a region.
 
-use crate::iam::{IdentityProvider, Role};
+use crate::iam::access_key::AccessKey;
+use crate::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, split_arn};
+use crate::iam::{IdentityProvider, Role, built_in};
 use crate::state::State;
+
+mod principal;
 
 // === impl State ===
 
@@ -14,6 +18,96 @@ impl State {
     /// Every role, by name.
     pub fn roles(&self) -> impl Iterator<Item = &Role> {
         self.roles.values().map(AsRef::as_ref)
+    }
+
+    /// The role with exactly this ARN.
+    pub fn role_by_arn(&self, arn: &str) -> Option<&Role> {
+        let (_, _, name) = split_arn("role", arn)?;
+        self.role(name).filter(|role| self.role_arn(role) == arn)
+    }
+
+    /// The ARN of a role.
+    pub fn role_arn(&self, role: &Role) -> String {
+        self.scope.role(&role.path, &role.name)
+    }
+
+    /// The user of this name.
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.iam.users.get(name).map(AsRef::as_ref)
+    }
+
+    /// Every user, by name.
+    pub fn users(&self) -> impl Iterator<Item = &User> {
+        self.iam.users.values().map(AsRef::as_ref)
+    }
+
+    /// The ARN of a user.
+    pub fn user_arn(&self, user: &User) -> String {
+        user.header.arn("user", &self.scope)
+    }
+
+    /// The access keys of a user, by id.
+    pub fn keys_of(&self, user: &str) -> impl Iterator<Item = &AccessKey> {
+        self.access_keys().filter(move |key| key.user.as_deref() == Some(user))
+    }
+
+    /// The IAM group of this name.
+    pub fn group(&self, name: &str) -> Option<&Group> {
+        self.iam.groups.get(name).map(AsRef::as_ref)
+    }
+
+    /// Every IAM group, by name.
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.iam.groups.values().map(AsRef::as_ref)
+    }
+
+    /// The users in a group, by name.
+    pub fn users_in(&self, group: &str) -> impl Iterator<Item = &User> {
+        self.users().filter(move |user| user.groups.contains(group))
+    }
+
+    /// The customer managed or built-in policy with this ARN.
+    pub fn policy_by_arn(&self, arn: &str) -> Option<&ManagedPolicy> {
+        let (account, path, name) = split_arn("policy", arn)?;
+        let policy = match account {
+            _ if arn.split(':').nth(1) != Some(&self.scope.partition) => None,
+            "aws" => built_in::get(name),
+            _ if account == self.scope.account => self.iam.policies.get(name).map(AsRef::as_ref),
+            _ => None,
+        };
+        policy.filter(|policy| policy.header.path == path)
+    }
+
+    /// Every customer managed policy, by name.
+    pub fn customer_policies(&self) -> impl Iterator<Item = &ManagedPolicy> {
+        self.iam.policies.values().map(AsRef::as_ref)
+    }
+
+    /// The ARN of a managed policy, once for each role, user and group that it is attached to.
+    pub fn policy_attachments(&self) -> impl Iterator<Item = &String> {
+        let roles = self.roles().flat_map(|role| &role.attached);
+        let users = self.users().flat_map(|user| &user.attached);
+        roles.chain(users).chain(self.groups().flat_map(|group| &group.attached))
+    }
+
+    /// The ARN of a managed policy, once for each role and user whose permissions boundary it is.
+    pub fn boundary_uses(&self) -> impl Iterator<Item = &String> {
+        self.roles().flat_map(|role| &role.boundary).chain(self.users().flat_map(|user| &user.boundary))
+    }
+
+    /// Whether a managed policy is attached or is a permissions boundary.
+    pub fn is_policy_in_use(&self, arn: &str) -> bool {
+        self.policy_attachments().chain(self.boundary_uses()).any(|used| used == arn)
+    }
+
+    /// The instance profile of this name.
+    pub fn instance_profile(&self, name: &str) -> Option<&InstanceProfile> {
+        self.iam.instance_profiles.get(name).map(AsRef::as_ref)
+    }
+
+    /// Every instance profile, by name.
+    pub fn instance_profiles(&self) -> impl Iterator<Item = &InstanceProfile> {
+        self.iam.instance_profiles.values().map(AsRef::as_ref)
     }
 
     /// The identity provider with this URL, without the scheme.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
 use crate::secretsmanager::Secret;
-use crate::secretsmanager::command::{ChangeSecret, Deletion, MoveSecretStage};
+use crate::secretsmanager::command::{ChangeSecret, Deletion, MoveSecretStage, SetSecretPolicy};
 
 pub(crate) fn change(context: &mut Context<'_>, change: &ChangeSecret) -> Reply {
     let current = context.state.secrets.get(&change.name).map_or(0, |secret| secret.generation);
@@ -26,6 +26,7 @@ pub(crate) fn change(context: &mut Context<'_>, change: &ChangeSecret) -> Reply 
             versions: Vec::new(),
             generation: 0,
             tags: BTreeMap::new(),
+            policy: None,
         },
     };
     secret.generation += 1;
@@ -70,6 +71,15 @@ pub(crate) fn move_stage(context: &mut Context<'_>, change: &MoveSecretStage) ->
     secret.generation += 1;
     secret.changed_at = context.now;
     secret.move_stage(&change.stage, change.to.as_deref());
+    APPLIED
+}
+
+pub(crate) fn set_policy(context: &mut Context<'_>, change: &SetSecretPolicy) -> Reply {
+    let known = context.state.secrets.get_mut(&change.name).filter(|known| known.suffix == change.suffix);
+    let secret = Arc::make_mut(known.ok_or_else(|| gone("secret", &change.name))?);
+    secret.generation += 1;
+    secret.changed_at = context.now;
+    secret.policy.clone_from(&change.policy);
     APPLIED
 }
 

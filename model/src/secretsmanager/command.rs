@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
+use crate::iam::policy::Document;
 use crate::secretsmanager::SecretVersion;
 
 /// Another version for a stage of a secret, or none.
@@ -19,6 +20,17 @@ pub struct MoveSecretStage {
     pub stage: String,
     /// The id of the version that is at it from now on; `None`: none is.
     pub to: Option<String>,
+}
+
+/// A new resource policy for a secret, or none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetSecretPolicy {
+    /// The name of the secret.
+    pub name: String,
+    /// The suffix of its ARN, which tells it from a later secret of the same name.
+    pub suffix: String,
+    /// The policy.
+    pub policy: Option<Document>,
 }
 
 /// A change of a secret; of one that is not there, its making.

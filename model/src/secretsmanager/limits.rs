@@ -8,3 +8,6 @@ pub const SECRET_VERSIONS: usize = 20;
 
 /// Bytes of the value of a secret; a longer one is refused. Source: Secrets Manager quotas.
 pub const SECRET_BYTES: usize = 65_536;
+
+/// Bytes of a resource policy; a longer one is rejected. Source: Secrets Manager quotas.
+pub const POLICY_BYTES: usize = 20_480;

@@ -18,6 +18,7 @@ use crate::validate::{Accepted, Admission, Decided, Listed};
 
 mod filter;
 pub mod password;
+pub mod policy;
 pub mod reference;
 pub mod stage;
 pub mod tags;

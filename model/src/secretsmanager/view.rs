@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::iam::policy::Attached;
 use crate::secretsmanager::Secret;
 use crate::state::State;
 
@@ -11,6 +12,12 @@ impl State {
     /// A secret by its name, deleted ones included.
     pub fn secret(&self, name: &str) -> Option<&Arc<Secret>> {
         self.secrets.get(name)
+    }
+
+    /// The resource policy of the secret with this name.
+    pub fn secret_policy(&self, name: &str) -> Option<Attached<'_>> {
+        let secret = self.secret(name)?;
+        secret.policy.as_ref().map(|document| Attached { name: &secret.name, document })
     }
 
     /// Every secret, by name, deleted ones included.

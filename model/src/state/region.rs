@@ -89,6 +89,7 @@ impl State {
             log_groups,
             roles,
             identity_providers,
+            iam,
             elb,
             gateways,
             certificates,
@@ -127,6 +128,7 @@ impl State {
             && log_groups.is_empty()
             && roles.is_empty()
             && identity_providers.is_empty()
+            && iam.is_empty()
             && elb.is_empty()
             && gateways.is_empty()
             && certificates.is_empty()

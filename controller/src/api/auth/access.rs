@@ -104,6 +104,7 @@ fn may_call(role: Role, path: &str) -> bool {
         Role::Proxy => path.starts_with(PROXIES),
         Role::Admin => ![PEERS, AGENTS, PROXIES].iter().any(|others| path.starts_with(others)),
         Role::Task => OPERATIONS_OF_TASKS.contains(&path),
+        Role::User => false,
     }
 }
 

@@ -249,6 +249,8 @@ pub(super) fn put(name: &str, bytes: usize) -> Command {
         created_at: Timestamp::from_unix_ms(1),
         status: berth_model::iam::access_key::KeyStatus::Active,
         last_used_at: None,
+        user: None,
+        expires_at: None,
         description: String::new(),
     })
 }

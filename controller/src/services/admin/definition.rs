@@ -19,6 +19,7 @@ request_scope! {
     CreateAccessKeyRequest,
     UpdateAccessKeyRequest,
     DeleteAccessKeyRequest,
+    WhoAmIRequest,
     CreateSecurityGroupRequest,
     ChangeSecurityGroupRequest,
     DescribeSecurityGroupsRequest,

@@ -2,12 +2,15 @@
 
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_model::iam::preset::Preset;
 use berth_model::iam::validate::access_key::{self as validate, Wanted};
+use berth_model::state::State;
 use berth_process::identity;
 use berth_proto::admin::v1 as pb;
 use tonic::{Request, Response};
 
-use crate::api::error::Error;
+use crate::api::auth::Principal;
+use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
 
@@ -21,14 +24,18 @@ pub(super) async fn create(
     let made = identity::AccessKey::generate(identity::Role::Admin, &shared.parts.entropy);
     let (id, secret) = (&made.access_key_id, &made.secret_access_key);
     let sealed_secret = shared.authenticator.seal(id, secret, &shared.parts.entropy);
-    let wanted = Wanted { id: id.clone(), sealed_secret, description: request.get_ref().description.clone() };
+    let wanted = Wanted { id: id.clone(), sealed_secret };
+    let region = Chosen::of(request.extensions()).map(ToString::to_string);
     handlers
         .change(
             of_deployment(request),
-            |_, view, admission| validate::create(&wanted, view, admission),
+            |request, view, admission| {
+                let region = region.as_deref().unwrap_or(&view.scope().region);
+                validate::create(request, &wanted, region, view, admission)
+            },
             |id, view| {
                 Ok(pb::CreateAccessKeyResponse {
-                    access_key: Some(render(view.access_key(&id).ok_or(GONE)?)),
+                    access_key: Some(render(view.access_key(&id).ok_or(GONE)?, view)),
                     secret_access_key: secret.clone(),
                 })
             },
@@ -38,7 +45,7 @@ pub(super) async fn create(
 
 pub(super) async fn list(handlers: &Handlers) -> Answer<pb::ListAccessKeysResponse> {
     let view = handlers.shared().linearized_view(None).await?;
-    let access_keys = view.access_keys().map(render).collect();
+    let access_keys = view.access_keys().map(|key| render(key, &view)).collect();
     Ok(Response::new(pb::ListAccessKeysResponse { access_keys }))
 }
 
@@ -52,7 +59,7 @@ pub(super) async fn update(
             of_deployment(request),
             |request, view, _| validate::set_status(&request.access_key_id, status, view),
             |id, view| {
-                let access_key = Some(render(view.access_key(&id).ok_or(GONE)?));
+                let access_key = Some(render(view.access_key(&id).ok_or(GONE)?, view));
                 Ok(pb::UpdateAccessKeyResponse { access_key })
             },
         )
@@ -72,19 +79,47 @@ pub(super) async fn delete(
         .await
 }
 
+pub(super) async fn caller(
+    handlers: &Handlers,
+    request: Request<pb::WhoAmIRequest>,
+) -> Answer<pb::WhoAmIResponse> {
+    let principal = request.extensions().get::<Principal>();
+    let principal = principal.ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
+    let view = handlers.shared().linearized_view(None).await?;
+    let arn = principal.arn(view.scope());
+    let key = view.access_key(&principal.access_key_id);
+    let role = arn.split_once(":assumed-role/").and_then(|(_, session)| session.split('/').next());
+    let user = key.filter(|_| role.is_none()).and_then(|key| view.user(key.user.as_deref()?));
+    let policies = match role.and_then(|name| view.role(name)) {
+        Some(role) => view.role_policies(role),
+        None => user.map(|user| view.user_policies(user)).unwrap_or_default(),
+    };
+    Ok(Response::new(pb::WhoAmIResponse {
+        access_key: key.map(|key| render(key, &view)),
+        administrator: principal.role == Role::Admin,
+        policies: policies.identity.iter().map(|policy| policy.name.to_owned()).collect(),
+        groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
+        permissions_boundary: policies.boundary.map(|policy| policy.name.to_owned()),
+        arn,
+    }))
+}
+
 /// Keys are the deployment's, whatever region a call is in.
 fn of_deployment<Q>(mut request: Request<Q>) -> Request<Q> {
     request.extensions_mut().remove::<Chosen>();
     request
 }
 
-fn render(key: &AccessKey) -> pb::AccessKey {
+fn render(key: &AccessKey, view: &State) -> pb::AccessKey {
+    let user = key.user.as_deref().and_then(|name| view.user(name));
+    let preset = user.and_then(|user| Preset::of(user, view.scope()));
     let role = match key.role {
         Role::Admin => "admin",
         Role::Agent => "agent",
         Role::Peer => "peer",
         Role::Proxy => "proxy",
         Role::Task => "task",
+        Role::User => preset.map_or("user", |(preset, _)| preset.name()),
     };
     pb::AccessKey {
         access_key_id: key.id.clone(),
@@ -93,5 +128,8 @@ fn render(key: &AccessKey) -> pb::AccessKey {
         created_at: Some(key.created_at.to_message()),
         last_used_at: key.last_used_at.map(Timestamp::to_message),
         description: key.description.clone(),
+        user: key.user.clone(),
+        cluster: preset.and_then(|(_, cluster)| cluster.cloned()),
+        expires_at: key.expires_at.map(Timestamp::to_message),
     }
 }

@@ -36,4 +36,7 @@ request_scope! {
     TagResourceRequest,
     UntagResourceRequest,
     GetResourcePolicyRequest,
+    PutResourcePolicyRequest,
+    DeleteResourcePolicyRequest,
+    ValidateResourcePolicyRequest,
 }

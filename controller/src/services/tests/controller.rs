@@ -148,6 +148,8 @@ impl Controller {
             created_at: Timestamp::from_unix_ms(NOW_MS),
             status: KeyStatus::Active,
             last_used_at: None,
+            user: None,
+            expires_at: None,
             description: String::new(),
         };
         let bootstrap = Bootstrap {

@@ -102,6 +102,8 @@ async fn a_secret_that_another_sealing_key_sealed_is_our_fault() {
         created_at: Default::default(),
         status: KeyStatus::Active,
         last_used_at: None,
+        user: None,
+        expires_at: None,
         description: String::new(),
     };
     controller.consensus.apply(Command::PutAccessKey(key)).unwrap();

@@ -99,6 +99,8 @@ fn access_key(dice: &mut Dice, now: Timestamp) -> AccessKey {
         created_at: now,
         status,
         last_used_at: None,
+        user: None,
+        expires_at: None,
         description: String::new(),
     }
 }
@@ -365,7 +367,8 @@ fn iam(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
             path: "/".to_owned(),
             created_at: now,
             description: String::new(),
-            trust: String::new(),
+            trust: crate::iam::policy::Document::stored(""),
+            boundary: None,
             max_session_s: 3_600,
             tags: BTreeMap::new(),
             attached: BTreeSet::new(),

@@ -7,6 +7,9 @@ use crate::core::time::Timestamp;
 use crate::iam::access_key::AccessKey;
 
 pub(crate) fn put(context: &mut Context<'_>, key: &AccessKey) -> Reply {
+    if let Some(user) = key.user.as_ref().filter(|user| context.state.user(user).is_none()) {
+        return Err(gone("user", user));
+    }
     context.state.keys.insert(key.id.clone(), key.clone());
     context.changed(Change::AccessKey(key.id.clone()));
     APPLIED

@@ -1,46 +1,129 @@
-//! Access keys: what may be asked of them.
+//! Access keys: those of administrators, those with a preset role, and those of IAM users.
 
+use std::time::Duration;
+
+use berth_proto::admin::v1 as admin;
+use berth_proto::iam::v1 as pb;
+
+use super::{check_quota, command, missing, user};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
+use crate::ecs::view::name::new_cluster;
+use crate::iam;
 use crate::iam::access_key::{AccessKey, KeyStatus, Role};
-use crate::iam::limits::ACCESS_KEYS;
+use crate::iam::entity::User;
+use crate::iam::limits::{ACCESS_KEYS, KEYS_PER_USER};
+use crate::iam::preset::{self, Preset};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 /// Characters of a description.
 const DESCRIPTION_LENGTH: usize = 256;
 
-/// What somebody asks a key for.
+/// The longest lifetime of a key that expires: 100 years.
+const LIFETIME_S: u64 = 100 * 365 * 24 * 3_600;
+
+/// A key pair that the handler generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     /// The id that it gets.
     pub id: String,
     /// Its secret, sealed.
     pub sealed_secret: Vec<u8>,
-    /// What it is for.
-    pub description: String,
 }
 
-/// A new key of an administrator.
-pub fn create(wanted: &Wanted, view: &State, admission: &Admission) -> Accepted<String> {
-    if wanted.description.chars().count() > DESCRIPTION_LENGTH {
+/// Berth's CreateAccessKey. A key that is not an administrator's gets a user of its own. `region` is that of the request.
+pub fn create(
+    request: &admin::CreateAccessKeyRequest,
+    wanted: &Wanted,
+    region: &str,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    if request.description.chars().count() > DESCRIPTION_LENGTH {
         let text = format!("A description has at most {DESCRIPTION_LENGTH} characters.");
         return Err(ApiError::invalid(text));
     }
-    if view.access_keys().count() >= ACCESS_KEYS {
-        let text = format!("At most {ACCESS_KEYS} access keys are allowed. Delete one first.");
-        return Err(ApiError::new(Exception::LimitExceeded, text));
+    if request.lifetime_s.is_some_and(|seconds| !(1..=LIFETIME_S).contains(&seconds)) {
+        return Err(ApiError::invalid("The lifetime of a key must be between 1 second and 100 years."));
     }
+    let preset = Preset::named(if request.role.is_empty() { "admin" } else { &request.role })
+        .ok_or_else(|| ApiError::invalid("The role of a key must be viewer, deployer or admin."))?;
+    let cluster = (!request.cluster.is_empty()).then(|| new_cluster(Some(&request.cluster))).transpose()?;
     let key = AccessKey {
-        id: wanted.id.clone(),
-        sealed_secret: wanted.sealed_secret.clone(),
-        role: Role::Admin,
-        created_at: admission.now,
-        status: KeyStatus::Active,
-        last_used_at: None,
-        description: wanted.description.clone(),
+        description: request.description.clone(),
+        expires_at: request.lifetime_s.map(|seconds| admission.now.plus(Duration::from_secs(seconds))),
+        ..new(wanted, view, admission)?
     };
-    Ok((key.id.clone(), Command::PutAccessKey(key)))
+    let Some(policy) = preset.policy_arn(cluster.is_some(), view.scope()) else {
+        return Ok((key.id.clone(), Command::PutAccessKey(key)));
+    };
+    let (user_name, path) = (Some(key.id.clone()), Some(preset::PATH.to_owned()));
+    let mut user =
+        user::new(&pb::CreateUserRequest { user_name, path, ..Default::default() }, view, admission)?;
+    user.attached.insert(policy);
+    if let Some(cluster) = cluster {
+        user.header.tags.insert(preset::CLUSTER_TAG.to_owned(), cluster.to_string());
+        user.header.tags.insert(preset::REGION_TAG.to_owned(), region.to_owned());
+    }
+    let key = owned_by(&user, key);
+    let commands = vec![command(iam::command::Command::PutUser(user)), Command::PutAccessKey(key)];
+    Ok((wanted.id.clone(), Command::Together(commands)))
+}
+
+/// IAM's CreateAccessKey.
+pub fn create_for_user(
+    request: &pb::CreateAccessKeyRequest,
+    wanted: &Wanted,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<AccessKey> {
+    let user = user::named_or_caller(request.user_name.as_deref(), &admission.principal, view)?;
+    check_quota("AccessKeysPerUser", view.keys_of(&user.header.name).count() + 1, KEYS_PER_USER)?;
+    let key = owned_by(user, new(wanted, view, admission)?);
+    Ok((key.clone(), Command::PutAccessKey(key)))
+}
+
+/// The key with this id, if it belongs to the named user or else to the caller.
+pub fn of_user<'a>(
+    id: &str,
+    name: Option<&str>,
+    view: &'a State,
+    admission: &Admission,
+) -> Result<&'a AccessKey, ApiError> {
+    let user = user::named_or_caller(name, &admission.principal, view)?;
+    let key = view.keys_of(&user.header.name).find(|key| key.id == id);
+    key.ok_or_else(|| not_found(id))
+}
+
+/// The key with this id, if it belongs to any user.
+pub fn of_any_user<'a>(id: &str, view: &'a State) -> Result<&'a AccessKey, ApiError> {
+    view.access_key(id).filter(|key| key.user.is_some()).ok_or_else(|| not_found(id))
+}
+
+/// IAM's UpdateAccessKey.
+pub fn update_of_user(
+    request: &pb::UpdateAccessKeyRequest,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<()> {
+    let status = match request.status() {
+        "Active" => KeyStatus::Active,
+        "Inactive" => KeyStatus::Disabled,
+        _ => return Err(ApiError::invalid("The status of an access key must be Active or Inactive.")),
+    };
+    let key = of_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
+    Ok(((), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
+}
+
+/// IAM's DeleteAccessKey.
+pub fn delete_of_user(
+    request: &pb::DeleteAccessKeyRequest,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<()> {
+    let key = of_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
+    Ok(((), Command::DeleteAccessKey(key.id.clone())))
 }
 
 /// Disables a key, or enables it again.
@@ -52,10 +135,43 @@ pub fn set_status(id: &str, status: KeyStatus, view: &State) -> Accepted<String>
     Ok((id.to_owned(), Command::PutAccessKey(AccessKey { status, ..key.clone() })))
 }
 
-/// Takes a key out.
+/// Deletes a key, and the user that was created with it unless that has another key.
 pub fn delete(id: &str, view: &State) -> Accepted<()> {
-    check_dispensable(known(id, view)?, view)?;
-    Ok(((), Command::DeleteAccessKey(id.to_owned())))
+    let key = known(id, view)?;
+    check_dispensable(key, view)?;
+    let delete = Command::DeleteAccessKey(id.to_owned());
+    let is_own =
+        |user: &&User| user.header.path == preset::PATH && view.keys_of(&user.header.name).count() == 1;
+    let Some(user) = key.user.as_deref().and_then(|name| view.user(name)).filter(is_own) else {
+        return Ok(((), delete));
+    };
+    Ok(((), Command::Together(vec![delete, command(iam::command::Command::DeleteUser(user.header.clone()))])))
+}
+
+fn new(wanted: &Wanted, view: &State, admission: &Admission) -> Result<AccessKey, ApiError> {
+    if view.access_keys().count() >= ACCESS_KEYS {
+        let text = format!("At most {ACCESS_KEYS} access keys are allowed. Delete one first.");
+        return Err(ApiError::new(Exception::LimitExceeded, text));
+    }
+    Ok(AccessKey {
+        id: wanted.id.clone(),
+        sealed_secret: wanted.sealed_secret.clone(),
+        role: Role::Admin,
+        created_at: admission.now,
+        status: KeyStatus::Active,
+        last_used_at: None,
+        description: String::new(),
+        user: None,
+        expires_at: None,
+    })
+}
+
+fn owned_by(user: &User, key: AccessKey) -> AccessKey {
+    AccessKey { role: Role::User, user: Some(user.header.name.clone()), ..key }
+}
+
+fn not_found(id: &str) -> ApiError {
+    missing(format!("The Access Key with id {id} cannot be found."))
 }
 
 fn known<'a>(id: &str, view: &'a State) -> Result<&'a AccessKey, ApiError> {
@@ -63,17 +179,23 @@ fn known<'a>(id: &str, view: &'a State) -> Result<&'a AccessKey, ApiError> {
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
-/// Without these, nobody could call any more, or agents and controllers could not.
+/// Agents and controllers need their keys, and one administrator key must remain that no policy or expiry can take away.
 fn check_dispensable(key: &AccessKey, view: &State) -> Result<(), ApiError> {
+    if key.is_limited() {
+        return Ok(());
+    }
     if key.role != Role::Admin {
         let text =
             format!("The access key {} is that of the agents or the controllers of this cluster.", key.id);
         return Err(ApiError::invalid(text));
     }
-    let is_other = |other: &&AccessKey| {
-        other.id != key.id && other.role == Role::Admin && other.status == KeyStatus::Active
+    let is_other = |other: &AccessKey| {
+        other.id != key.id
+            && other.role == Role::Admin
+            && other.status == KeyStatus::Active
+            && !other.is_limited()
     };
-    if view.access_keys().any(|other| is_other(&other)) {
+    if view.access_keys().any(is_other) {
         return Ok(());
     }
     Err(ApiError::invalid(

@@ -9,7 +9,7 @@ use super::super::cases;
 use super::super::controller::{Controller, exception, refusal};
 
 async fn make(controller: &Controller) -> AccessKey {
-    let request = pb::CreateAccessKeyRequest { description: "for the pipeline".into() };
+    let request = pb::CreateAccessKeyRequest { description: "for the pipeline".into(), ..Default::default() };
     let made = controller.admin().create_access_key(request).await.expect("made").into_inner();
     let key = made.access_key.expect("rendered");
     assert_eq!(
@@ -44,7 +44,7 @@ cases!(
         assert!(!state.contains(&key.secret_access_key));
     }),
     (CreateAccessKey, Refused, descriptions_are_short, async |controller| {
-        let request = pb::CreateAccessKeyRequest { description: "x".repeat(257) };
+        let request = pb::CreateAccessKeyRequest { description: "x".repeat(257), ..Default::default() };
         assert_eq!(
             exception(controller.admin().create_access_key(request).await),
             "InvalidParameterException"

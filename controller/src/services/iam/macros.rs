@@ -1,0 +1,45 @@
+//! The three shapes that most IAM handlers have. Message types come from the package that the caller imports as `pb`.
+
+/// Handlers that propose a command and return an empty response.
+macro_rules! changes {
+    ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
+        async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
+            let changed = self.change(
+                request,
+                |$request, $view, _admission| {
+                    $(let $admission = _admission;)?
+                    $body
+                },
+                |(), _| Ok(pb::$response {}),
+            );
+            changed.await
+        }
+    )+};
+}
+
+/// Handlers whose response is a function of the request and the view.
+macro_rules! reads {
+    ($($method:ident($message:ident) -> $response:ident = |$request:ident, $view:ident $(, $admission:ident)?| $body:expr;)+) => {$(
+        async fn $method(&self, request: tonic::Request<pb::$message>) -> Answer<pb::$response> {
+            let read = self.read_as(request, |$request, $view, _admission| {
+                $(let $admission = _admission;)?
+                Ok($body)
+            });
+            read.await
+        }
+    )+};
+}
+
+/// The response with one page of `items`, which are sorted by `key`.
+macro_rules! paged {
+    ($response:ident.$field:ident, $request:ident, $items:expr, $key:expr, $render:expr) => {{
+        let (marker, max_items) = ($request.marker.as_deref(), $request.max_items);
+        let page = berth_model::iam::validate::page($items, $key, marker, max_items);
+        let mut response = pb::$response::default();
+        (response.is_truncated, response.marker) = (Some(page.next_token.is_some()), page.next_token);
+        response.$field = page.items.into_iter().map($render).collect();
+        response
+    }};
+}
+
+pub(super) use {changes, paged, reads};

@@ -1,0 +1,25 @@
+//! `berth iam`: one module for each subcommand. Users, roles and policies are managed with the AWS CLI.
+
+use clap::Subcommand;
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+
+mod simulate;
+
+/// Test and manage permissions
+#[derive(Debug, Subcommand)]
+pub(crate) enum Iam {
+    /// Show whether a key, user or role may perform actions, and which statement decides
+    Simulate(simulate::Simulate),
+}
+
+// === impl Iam ===
+
+impl Iam {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        match self {
+            Self::Simulate(simulate) => simulate.run(context).await,
+        }
+    }
+}

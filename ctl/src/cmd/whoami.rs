@@ -1,0 +1,32 @@
+//! `berth whoami`.
+
+use berth_proto::admin::v1::{WhoAmIRequest, WhoAmIResponse};
+
+use crate::context::Context;
+use crate::details::Details;
+use crate::failure::{Exit, Failure};
+use crate::view;
+
+pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
+    let caller = context.connect()?.client.call(WhoAmIRequest {}).await?;
+    let text = || details(&caller, context.now_unix_ms()).render(context.output.surface());
+    context.output.result(&caller, || vec![caller.arn.clone()], text)?;
+    Ok(Exit::Success)
+}
+
+fn details(caller: &WhoAmIResponse, now_unix_ms: i64) -> Details {
+    let mut details = Details::new();
+    details.field("ARN", &caller.arn);
+    if let Some(key) = &caller.access_key {
+        details
+            .field("Access key", &key.access_key_id)
+            .field("Description", &key.description)
+            .field("Role", view::key::role(key))
+            .field("Expires", view::key::expiry(key, now_unix_ms));
+    }
+    details
+        .field("Groups", caller.groups.join(", "))
+        .field("Boundary", caller.permissions_boundary())
+        .lines("Policies", caller.policies.clone());
+    details
+}

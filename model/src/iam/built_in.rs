@@ -1,0 +1,94 @@
+//! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
+//!
+//! `built_in/aws.json` has the AWS managed policies that ECS users attach, reduced to the services that Berth has and
+//! extended by the `berth:` actions that correspond to them. The others are the [presets](super::preset).
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::{Value, json};
+
+use crate::core::arn::fnv128;
+use crate::core::time::Timestamp;
+use crate::iam::entity::{Header, ManagedPolicy, Version};
+use crate::iam::policy::Document;
+use crate::iam::preset;
+
+/// The date that they report: 2025-01-01.
+const CREATED_AT: Timestamp = Timestamp::from_unix_ms(1_735_689_600_000);
+
+/// By name.
+static POLICIES: LazyLock<BTreeMap<String, ManagedPolicy>> = LazyLock::new(|| {
+    let aws: BTreeMap<String, Value> =
+        serde_json::from_str(include_str!("built_in/aws.json")).expect("a test reads the same file");
+    let all = aws.into_iter().chain(preset::statements()).map(|(name, statements)| policy(&name, statements));
+    all.map(|policy| (policy.header.name.clone(), policy)).collect()
+});
+
+/// The policy of this name.
+pub fn get(name: &str) -> Option<&'static ManagedPolicy> {
+    POLICIES.get(name)
+}
+
+/// Every policy, by name.
+pub fn all() -> impl Iterator<Item = &'static ManagedPolicy> {
+    POLICIES.values()
+}
+
+fn policy(path_and_name: &str, statements: Value) -> ManagedPolicy {
+    let (path, name) = path_and_name.split_at(path_and_name.rfind('/').map_or(0, |at| at + 1));
+    let text = format!("{:#}", json!({"Version": "2012-10-17", "Statement": statements}));
+    let header = Header {
+        name: name.to_owned(),
+        path: path.to_owned(),
+        id: format!("ANPA{}", &format!("{:032X}", fnv128(name.as_bytes()))[..17]),
+        created_at: CREATED_AT,
+        tags: BTreeMap::new(),
+        generation: 1,
+    };
+    ManagedPolicy {
+        header,
+        description: String::new(),
+        versions: BTreeMap::from([(
+            1,
+            Version { document: Document::stored(&text), created_at: CREATED_AT },
+        )]),
+        default_version: 1,
+        last_version: 1,
+        is_built_in: true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::iam::policy::{Attached, Caller, Context, Kind, Policies, Request, evaluate};
+
+    #[test]
+    fn every_policy_parses_and_has_its_own_id() {
+        for policy in all() {
+            let parsed = Document::parse(policy.document().unwrap().text(), Kind::Identity);
+            assert_eq!(parsed.err(), None, "{}", policy.header.name);
+        }
+        assert_eq!(all().map(|policy| &policy.header.id).collect::<BTreeSet<_>>().len(), all().count());
+    }
+
+    #[test]
+    fn only_the_administrator_policies_can_grant_rights() {
+        let caller = Caller::User { arn: "arn:aws:iam::1:user/a" };
+        for action in
+            ["iam:AttachUserPolicy", "iam:CreateAccessKey", "berth:CreateAccessKey", "berth:SaveBackup"]
+        {
+            let request = Request { caller, action, resource: "*", context: &Context::default() };
+            let allows = |policy: &&ManagedPolicy| {
+                let identity = vec![Attached { name: "", document: policy.document().unwrap() }];
+                evaluate(&request, &Policies { identity, ..Policies::default() }).is_allowed()
+            };
+            let names: Vec<&str> = all().filter(allows).map(|policy| policy.header.name.as_str()).collect();
+            let expected = ["AdministratorAccess", "IAMFullAccess"];
+            assert_eq!(names, expected[..if action.starts_with("iam:") { 2 } else { 1 }], "{action}");
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The commands for users, groups, managed policies and instance profiles.
+//!
+//! A `Put` carries the next generation of the entity, and a `Delete` the header that was seen. Either is rejected as
+//! stale if the entity has changed since, and the request is then validated again.
+
+use serde::{Deserialize, Serialize};
+
+use crate::iam::entity::{Group, Header, InstanceProfile, ManagedPolicy, User};
+
+/// A change of the IAM tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// Creates or replaces a user.
+    PutUser(User),
+    /// Replaces the user of this name by one with another name. Its access keys follow.
+    RenameUser(String, User),
+    /// Deletes a user that has no access keys.
+    DeleteUser(Header),
+    /// Creates or replaces a group.
+    PutGroup(Group),
+    /// Replaces the group of this name by one with another name. Its users follow.
+    RenameGroup(String, Group),
+    /// Deletes a group that has no users.
+    DeleteGroup(Header),
+    /// Creates or replaces a managed policy.
+    PutPolicy(ManagedPolicy),
+    /// Deletes a managed policy that nothing uses.
+    DeletePolicy(Header),
+    /// Creates or replaces an instance profile.
+    PutInstanceProfile(InstanceProfile),
+    /// Deletes an instance profile.
+    DeleteInstanceProfile(Header),
+}

@@ -1,0 +1,167 @@
+//! AWS's policy language: documents, and the decision that a set of them gives for a request.
+//!
+//! A [`Document`] is parsed once, when it is written or loaded, and keeps its text byte for byte. [`evaluate`] is a pure
+//! function that does a bounded amount of work. A stored document that does not parse denies every request.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use self::statement::{Effect, Statement};
+use crate::core::error::{ApiError, Exception};
+
+mod condition;
+mod context;
+mod decision;
+mod evaluate;
+mod json;
+mod parse;
+mod pattern;
+mod principal;
+mod statement;
+
+pub use context::Context;
+pub use decision::{Decision, Layer, Match};
+pub use evaluate::{Attached, Policies, Request, evaluate};
+pub use principal::Caller;
+
+/// What a policy is attached to, which determines the elements that its statements must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A user, group or role. Permissions boundaries and session policies have the same form.
+    Identity,
+    /// A role, to say who may assume it.
+    Trust,
+    /// A resource, such as a secret.
+    Resource,
+}
+
+/// A policy as it was given, and its parsed form. Clones share both.
+#[derive(Clone)]
+pub struct Document(Arc<Parsed>);
+
+/// A place in a document. Both numbers start at 1, and columns count characters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The line.
+    pub line: usize,
+    /// The column.
+    pub column: usize,
+}
+
+/// The first mistake in a document.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}, column {column}: {message}")]
+pub struct ParseError {
+    /// The line, starting at 1.
+    pub line: usize,
+    /// The character in that line, starting at 1.
+    pub column: usize,
+    /// What is wrong.
+    pub message: String,
+}
+
+struct Parsed {
+    text: Box<str>,
+    statements: Result<Vec<Statement>, ParseError>,
+    /// Why the statements cannot be used as each [`Kind`]. Stored text does not say which kind it is.
+    misuse: [Option<ParseError>; 3],
+}
+
+// === impl Document ===
+
+impl Document {
+    /// Parses a new document. The caller limits its size.
+    pub fn parse(text: &str, kind: Kind) -> Result<Self, ParseError> {
+        let document = Self::stored(text);
+        document.statements(kind).map_err(ParseError::clone)?;
+        Ok(document)
+    }
+
+    /// A document that is already stored, possibly by a version that checked less.
+    pub fn stored(text: &str) -> Self {
+        let statements = parse::statements(text).map_err(|mistake| mistake.locate(text));
+        let misuse = [Kind::Identity, Kind::Trust, Kind::Resource].map(|kind| {
+            let mistake = statements.iter().flatten().find_map(|statement| statement.misuse(kind));
+            mistake.map(|mistake| mistake.locate(text))
+        });
+        Self(Arc::new(Parsed { text: text.into(), statements, misuse }))
+    }
+
+    /// The text, exactly as it was given.
+    pub fn text(&self) -> &str {
+        &self.0.text
+    }
+
+    /// The size that IAM's quotas count: characters other than white space.
+    pub fn size(&self) -> usize {
+        self.text().chars().filter(|char| !char.is_whitespace()).count()
+    }
+
+    /// The condition keys and variables that the document refers to.
+    pub fn context_keys(&self) -> impl Iterator<Item = &str> {
+        self.0.statements.iter().flatten().flat_map(Statement::context_keys)
+    }
+
+    /// Whether a resource policy allows every principal, without a condition that limits who or from where.
+    pub fn is_public(&self) -> bool {
+        self.0.statements.iter().flatten().any(|one| one.effect == Effect::Allow && one.is_public())
+    }
+
+    fn statements(&self, kind: Kind) -> Result<&[Statement], &ParseError> {
+        match &self.0.misuse[kind as usize] {
+            Some(error) => Err(error),
+            None => self.0.statements.as_deref(),
+        }
+    }
+}
+
+impl PartialEq for Document {
+    fn eq(&self, other: &Self) -> bool {
+        self.text() == other.text()
+    }
+}
+
+impl Eq for Document {}
+
+impl fmt::Debug for Document {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text().fmt(formatter)
+    }
+}
+
+impl Serialize for Document {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.text())
+    }
+}
+
+impl<'de> Deserialize<'de> for Document {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self::stored(&String::deserialize(deserializer)?))
+    }
+}
+
+// === impl Position ===
+
+impl Position {
+    fn of(offset: usize, text: &str) -> Self {
+        let before = text.char_indices().take_while(|(at, _)| *at < offset);
+        before.fold(Self { line: 1, column: 1 }, |Self { line, column }, (_, char)| match char {
+            '\n' => Self { line: line + 1, column: 1 },
+            _ => Self { line, column: column + 1 },
+        })
+    }
+}
+
+// === impl ParseError ===
+
+impl From<ParseError> for ApiError {
+    fn from(error: ParseError) -> Self {
+        Self::new(Exception::MalformedPolicyDocument, format!("The policy is invalid at {error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! AWS's order of evaluation within one account.
+//!
+//! An explicit deny in any policy wins. Then a resource or trust policy can allow a caller that it names. Otherwise the
+//! identity-based policies, the permissions boundary and the session policies must each allow the request.
+
+use std::collections::BTreeSet;
+
+use super::pattern::Matcher;
+use super::principal::Naming;
+use super::statement::{Effect, Query};
+use super::{Caller, Context, Decision, Document, Kind, Layer, Match};
+
+/// Missing keys that are reported for one request, which bounds the size of a simulation's response.
+const MISSING_KEYS: usize = 100;
+
+/// One action on one resource.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// Who makes it.
+    pub caller: Caller<'a>,
+    /// Such as `ecs:RunTask`.
+    pub action: &'a str,
+    /// An ARN, or `*` for an action without resources.
+    pub resource: &'a str,
+    /// Its condition keys.
+    pub context: &'a Context,
+}
+
+/// A policy and the name by which decisions refer to it.
+#[derive(Clone, Copy, Debug)]
+pub struct Attached<'a> {
+    /// The ARN of a managed policy, or the name of any other.
+    pub name: &'a str,
+    /// The policy.
+    pub document: &'a Document,
+}
+
+/// All policies that apply to a request.
+#[derive(Clone, Debug, Default)]
+pub struct Policies<'a> {
+    /// Those of the user and its groups, or of the role.
+    pub identity: Vec<Attached<'a>>,
+    /// The permissions boundary of the user or role.
+    pub boundary: Option<Attached<'a>>,
+    /// `None` if the session was created without policies.
+    pub session: Option<Vec<Attached<'a>>>,
+    /// The policy of the resource.
+    pub resource: Option<Attached<'a>>,
+    /// The trust policy, for a request to assume a role. Unlike a resource policy, it must allow the request.
+    pub trust: Option<Attached<'a>>,
+}
+
+/// The statement of a layer that allows a request and names the caller most closely.
+type Allow<'a> = Option<(Naming, Match<'a>)>;
+
+/// Decides a request.
+pub fn evaluate<'a>(request: &Request<'_>, policies: &Policies<'a>) -> Decision<'a> {
+    let query = policies.query(request);
+    let decision = decide(&query, policies).map_or_else(|denial| denial, Decision::Allowed);
+    if query.matcher.is_exhausted() { Decision::TooComplex } else { decision }
+}
+
+// === impl Policies ===
+
+impl<'a> Policies<'a> {
+    /// The condition keys that statements about the request's action refer to and that the request lacks.
+    pub fn missing_keys(&self, request: &Request<'_>) -> BTreeSet<&'a str> {
+        let query = self.query(request);
+        let all = self.identity.iter().chain(&self.boundary).chain(&self.resource);
+        all.flat_map(|policy| policy.document.0.statements.iter().flatten())
+            .filter(|statement| statement.actions.covers(&query.action, &query.matcher))
+            .flat_map(|statement| statement.context_keys())
+            .filter(|key| request.context.get(key).is_empty())
+            .take(MISSING_KEYS)
+            .collect()
+    }
+
+    fn query<'r>(&self, request: &Request<'r>) -> Query<'r> {
+        Query {
+            caller: request.caller,
+            has_boundary: self.boundary.is_some(),
+            action: request.action.to_ascii_lowercase(),
+            resource: request.resource,
+            matcher: Matcher::new(request.context),
+        }
+    }
+}
+
+fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, Decision<'a>> {
+    let identity = scan(query, Layer::Identity, &policies.identity)?;
+    let boundary = scan(query, Layer::Boundary, policies.boundary.as_slice())?;
+    let session = scan(query, Layer::Session, policies.session.as_deref().unwrap_or_default())?;
+    let resource = scan(query, Layer::Resource, policies.resource.as_slice())?;
+    let trust = scan(query, Layer::Trust, policies.trust.as_slice())?;
+    if policies.trust.is_some() && trust.is_none() {
+        return Err(Decision::ImplicitDeny(Layer::Trust));
+    }
+    let granted = match (trust.or(resource), identity) {
+        (Some((Naming::Caller, statement)), _) => return Ok(statement),
+        (Some((Naming::Role, statement)), _) | (_, Some((_, statement))) => statement,
+        _ if matches!(query.caller, Caller::Service(_) | Caller::Federated { .. }) => {
+            return Err(Decision::ImplicitDeny(Layer::Resource));
+        }
+        _ => return Err(Decision::ImplicitDeny(Layer::Identity)),
+    };
+    if policies.boundary.is_some() && boundary.is_none() {
+        return Err(Decision::ImplicitDeny(Layer::Boundary));
+    }
+    if policies.session.is_some() && session.is_none() {
+        return Err(Decision::ImplicitDeny(Layer::Session));
+    }
+    Ok(granted)
+}
+
+/// Looks at every statement of a layer, and fails at the first that denies the request.
+fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
+    let kind = match layer {
+        Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
+        Layer::Resource => Kind::Resource,
+        Layer::Trust => Kind::Trust,
+    };
+    let mut best: Allow<'a> = None;
+    for &Attached { name: policy, document } in policies {
+        let statements =
+            document.statements(kind).map_err(|error| Decision::Invalid { layer, policy, error })?;
+        for (index, statement) in statements.iter().enumerate() {
+            let closest = best.as_ref().map(|(naming, _)| *naming);
+            if statement.effect == Effect::Allow && closest == Some(Naming::Caller) {
+                continue;
+            }
+            let Some(naming) = statement.applies(query) else { continue };
+            let sid = statement.sid.as_deref().filter(|sid| !sid.is_empty());
+            let braces = (statement.span.start, statement.span.end - 1);
+            let found = Match { layer, policy, index, sid, document, braces };
+            match statement.effect {
+                Effect::Deny => return Err(Decision::ExplicitDeny(found)),
+                Effect::Allow if closest < Some(naming) => best = Some((naming, found)),
+                Effect::Allow => {}
+            }
+        }
+    }
+    Ok(best)
+}

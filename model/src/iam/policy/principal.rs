@@ -1,0 +1,138 @@
+//! The `Principal` element, and the callers that it can name.
+
+use super::json::{Mistake, Node, Value};
+
+/// Who makes a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caller<'a> {
+    /// An IAM user.
+    User {
+        /// The ARN of the user.
+        arn: &'a str,
+    },
+    /// A session of a role.
+    Session {
+        /// `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION`.
+        arn: &'a str,
+        /// The ARN of the role, with its path.
+        role_arn: &'a str,
+    },
+    /// A service, such as `ecs-tasks.amazonaws.com`.
+    Service(&'a str),
+    /// The holder of a web identity token.
+    Federated {
+        /// The ARN of the identity provider.
+        provider_arn: &'a str,
+    },
+}
+
+/// How closely a statement names the caller. It determines which other policies must also allow the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Naming {
+    /// Its account. The caller's own policies decide.
+    Account,
+    /// Its role. The permissions boundary and the session policy still apply.
+    Role,
+    /// The caller itself, or everyone.
+    Caller,
+}
+
+/// One entry of the element.
+pub(super) enum Principal {
+    Everyone,
+    /// `{"AWS": "*"}`, which does not include web identities.
+    AnyAws,
+    Account(String),
+    Arn(String),
+    Service(String),
+    Federated(String),
+    /// An S3 identity, which no caller has.
+    CanonicalUser,
+}
+
+/// Parses the value of `Principal` or `NotPrincipal`.
+pub(super) fn parse(node: &Node) -> Result<Vec<Principal>, Mistake> {
+    if matches!(&node.value, Value::String(text) if text == "*") {
+        return Ok(vec![Principal::Everyone]);
+    }
+    let mut principals = Vec::new();
+    for field in node.fields("A principal other than \"*\"")? {
+        let parse: fn(&str) -> Option<Principal> = match field.name.as_str() {
+            "AWS" => aws,
+            "Service" => |text| literal(text).map(Principal::Service),
+            "Federated" => |text| literal(text).map(Principal::Federated),
+            "CanonicalUser" => |_| Some(Principal::CanonicalUser),
+            other => return Err(Mistake::new(field.at, format!("Unknown principal type {other:?}."))),
+        };
+        for item in field.node.items() {
+            let text = item.string("A principal")?;
+            let invalid = || item.mistake(format!("Invalid principal in policy: {:?}:{text:?}.", field.name));
+            principals.push(parse(text).ok_or_else(invalid)?);
+        }
+    }
+    if principals.is_empty() {
+        return Err(node.mistake("The statement must name at least one principal."));
+    }
+    Ok(principals)
+}
+
+fn literal(text: &str) -> Option<String> {
+    (!text.is_empty() && !text.contains('*')).then(|| text.to_owned())
+}
+
+fn aws(text: &str) -> Option<Principal> {
+    if text == "*" {
+        return Some(Principal::AnyAws);
+    }
+    let text = literal(text)?;
+    match text.splitn(6, ':').collect::<Vec<_>>()[..] {
+        [id] if id.bytes().all(|byte| byte.is_ascii_digit()) => Some(Principal::Account(id.to_owned())),
+        ["arn", _, "iam", "", id, "root"] => Some(Principal::Account(id.to_owned())),
+        ["arn", _, "iam" | "sts", "", _, name] => {
+            let kinds = ["user/", "role/", "assumed-role/", "federated-user/"];
+            kinds.iter().any(|kind| name.starts_with(kind)).then(|| Principal::Arn(text.clone()))
+        }
+        _ => None,
+    }
+}
+
+// === impl Principal ===
+
+impl Principal {
+    pub(super) fn naming(&self, caller: Caller<'_>) -> Option<Naming> {
+        match (self, caller) {
+            (Self::Everyone, _) => Some(Naming::Caller),
+            (Self::Federated(name), Caller::Federated { provider_arn }) if name == provider_arn => {
+                Some(Naming::Caller)
+            }
+            (_, Caller::Federated { .. }) => None,
+            (Self::AnyAws, _) => Some(Naming::Caller),
+            (Self::Service(name), Caller::Service(service)) if name == service => Some(Naming::Caller),
+            (Self::Arn(name), Caller::User { arn } | Caller::Session { arn, .. }) if name == arn => {
+                Some(Naming::Caller)
+            }
+            (Self::Arn(name), Caller::Session { role_arn, .. }) if name == role_arn => Some(Naming::Role),
+            (Self::Account(id), Caller::User { arn } | Caller::Session { arn, .. }) => {
+                (arn.split(':').nth(4) == Some(id.as_str())).then_some(Naming::Account)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_wildcard(&self) -> bool {
+        matches!(self, Self::Everyone | Self::AnyAws)
+    }
+}
+
+// === impl Caller ===
+
+impl<'a> Caller<'a> {
+    /// How messages name it.
+    pub fn name(self) -> &'a str {
+        match self {
+            Self::User { arn } | Self::Session { arn, .. } => arn,
+            Self::Service(name) => name,
+            Self::Federated { provider_arn } => provider_arn,
+        }
+    }
+}

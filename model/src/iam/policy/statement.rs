@@ -1,0 +1,138 @@
+//! A parsed statement, and whether it applies to a request.
+
+use std::ops::Range;
+
+use super::Kind;
+use super::condition::Condition;
+use super::json::Mistake;
+use super::pattern::{Matcher, Pattern};
+use super::principal::{Caller, Naming, Principal};
+
+/// A condition on one of these keys makes a statement for every principal non-public.
+const LIMITING_KEYS: [&str; 9] = [
+    "aws:principalaccount",
+    "aws:principalarn",
+    "aws:principalorgid",
+    "aws:sourceaccount",
+    "aws:sourcearn",
+    "aws:sourceip",
+    "aws:sourcevpc",
+    "aws:sourcevpce",
+    "aws:userid",
+];
+
+pub(super) struct Statement {
+    /// Its bytes in the document.
+    pub(super) span: Range<usize>,
+    pub(super) sid: Option<String>,
+    pub(super) effect: Effect,
+    /// In lower case.
+    pub(super) actions: Element<Pattern>,
+    pub(super) resources: Option<Element<Pattern>>,
+    pub(super) principals: Option<Element<Principal>>,
+    pub(super) conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Allow,
+    Deny,
+}
+
+/// `Action`, `Resource` or `Principal`, or its `Not` form.
+pub(super) struct Element<T> {
+    /// The byte offset of its name.
+    pub(super) at: usize,
+    pub(super) is_negated: bool,
+    pub(super) items: Vec<T>,
+}
+
+/// A request, prepared for matching.
+pub(super) struct Query<'a> {
+    pub(super) caller: Caller<'a>,
+    pub(super) has_boundary: bool,
+    /// In lower case.
+    pub(super) action: String,
+    pub(super) resource: &'a str,
+    pub(super) matcher: Matcher<'a>,
+}
+
+// === impl Statement ===
+
+impl Statement {
+    /// How the statement names the caller, if it applies to the request.
+    pub(super) fn applies(&self, query: &Query<'_>) -> Option<Naming> {
+        let Query { action, resource, matcher, .. } = query;
+        if !self.actions.covers(action, matcher) {
+            return None;
+        }
+        let naming = self.naming(query)?;
+        let applies = self.resources.as_ref().is_none_or(|resources| resources.covers(resource, matcher))
+            && self.conditions.iter().all(|condition| condition.holds(matcher))
+            && (self.effect == Effect::Deny || self.limits_subject(query));
+        applies.then_some(naming)
+    }
+
+    /// Why a policy of this kind cannot have the statement.
+    pub(super) fn misuse(&self, kind: Kind) -> Option<Mistake> {
+        let (at, message) = match (kind, &self.principals, &self.resources) {
+            (Kind::Identity, Some(principals), _) => {
+                (principals.at, "An identity-based policy must not specify a principal.")
+            }
+            (Kind::Trust | Kind::Resource, None, _) => (self.span.start, "Missing required field Principal."),
+            (Kind::Trust, Some(principals), _) if principals.is_negated => {
+                (principals.at, "A trust policy must not have NotPrincipal.")
+            }
+            (Kind::Trust, _, Some(resources)) => {
+                (resources.at, "A trust policy must not specify a resource.")
+            }
+            (Kind::Identity | Kind::Resource, _, None) => {
+                (self.span.start, "Missing required field Resource.")
+            }
+            _ => return None,
+        };
+        Some(Mistake::new(at, message))
+    }
+
+    pub(super) fn context_keys(&self) -> impl Iterator<Item = &str> {
+        let variables = self.resources.iter().flat_map(|it| &it.items).flat_map(Pattern::variables);
+        variables.chain(self.conditions.iter().flat_map(Condition::context_keys))
+    }
+
+    pub(super) fn is_public(&self) -> bool {
+        let is_open = |it: &Element<Principal>| it.is_negated || it.items.iter().any(Principal::is_wildcard);
+        let limits = |it: &Condition| it.lists_values() && LIMITING_KEYS.contains(&it.key.as_str());
+        self.principals.as_ref().is_some_and(is_open) && !self.conditions.iter().any(limits)
+    }
+
+    fn naming(&self, query: &Query<'_>) -> Option<Naming> {
+        let Some(principals) = &self.principals else { return Some(Naming::Caller) };
+        let closest = principals.items.iter().filter_map(|one| one.naming(query.caller)).max();
+        if !principals.is_negated {
+            return closest;
+        }
+        let is_exempt = match self.effect {
+            Effect::Allow => closest.is_some(),
+            // AWS denies a principal that has a permissions boundary even if NotPrincipal names it.
+            Effect::Deny => closest > Some(Naming::Account) && !query.has_boundary,
+        };
+        (!is_exempt).then_some(Naming::Caller)
+    }
+
+    /// An `Allow` for a web identity must test `sub`. Otherwise it would admit every user of a public provider.
+    fn limits_subject(&self, query: &Query<'_>) -> bool {
+        let Caller::Federated { provider_arn } = query.caller else { return true };
+        let Some((_, place)) = provider_arn.split_once(":oidc-provider/") else { return false };
+        let key = format!("{place}:sub").to_lowercase();
+        !query.matcher.context.values(&key).is_empty()
+            && self.conditions.iter().any(|condition| condition.key == key && condition.lists_values())
+    }
+}
+
+// === impl Element ===
+
+impl Element<Pattern> {
+    pub(super) fn covers(&self, text: &str, matcher: &Matcher<'_>) -> bool {
+        self.items.iter().any(|pattern| pattern.matches(text, matcher)) != self.is_negated
+    }
+}

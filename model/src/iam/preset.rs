@@ -1,0 +1,172 @@
+//! The roles that `berth key create --role` offers, each as a built-in managed policy.
+//!
+//! A key with such a role belongs to an ordinary IAM user. If it is limited to a cluster, the user's tags name the
+//! cluster and the policy refers to them. The policies are not stored, so they follow the operations that Berth gains.
+
+use serde_json::{Value, json};
+
+use crate::core::arn::Scope;
+use crate::iam::entity::User;
+
+/// The path of the users that are created with a key, and deleted with it.
+pub const PATH: &str = "/berth/keys/";
+/// The tag of a user that names its cluster. A secret or parameter with the same tag belongs to that cluster.
+pub const CLUSTER_TAG: &str = "berth:cluster";
+/// The tag of a user that names the region of its cluster.
+pub const REGION_TAG: &str = "berth:region";
+
+const CLUSTER: &str = "${aws:PrincipalTag/berth:cluster}";
+const REGION: &str = "${aws:PrincipalTag/berth:region}";
+
+/// Each policy: its name, its role, and whether it is limited to a cluster.
+const POLICIES: [(&str, Preset, bool); 5] = [
+    ("BerthViewer", Preset::Viewer, false),
+    ("BerthDeployer", Preset::Deployer, false),
+    ("BerthClusterViewer", Preset::Viewer, true),
+    ("BerthClusterDeployer", Preset::Deployer, true),
+    ("BerthClusterAdmin", Preset::Admin, true),
+];
+
+/// Reading what is in a cluster.
+const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
+    berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
+    berth:DescribeDrains berth:DescribeVolumes";
+
+/// Reading what belongs to no cluster, except the values of secrets and parameters.
+const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListTaskDefinition* \
+    ecs:DescribeCapacityProviders ecs:ListAccountSettings acm:Describe* acm:List* application-autoscaling:Describe* \
+    application-autoscaling:List* cloudwatch:Describe* cloudwatch:Get* cloudwatch:List* codedeploy:Get* \
+    codedeploy:List* ec2:Describe* elasticloadbalancing:Describe* logs:Describe* logs:List* \
+    secretsmanager:DescribeSecret secretsmanager:List* servicediscovery:Discover* servicediscovery:Get* \
+    servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
+    berth:ListReconcilers berth:DescribeSecurityGroups";
+
+/// Changing services and tasks.
+const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
+    ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
+    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance";
+
+/// Creating what a service needs outside its cluster.
+const CREATE_SHARED: &str = "ecs:RegisterTaskDefinition ec2:CreateSecurityGroup ecr:GetAuthorizationToken \
+    elasticloadbalancing:CreateLoadBalancer elasticloadbalancing:CreateTargetGroup logs:CreateLogGroup \
+    servicediscovery:CreateHttpNamespace berth:CreateSecurityGroup";
+
+/// Changing it.
+const CHANGE_SHARED: &str = "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* \
+    berth:*SecurityGroup";
+
+/// What only a deployer of all clusters may change.
+const CHANGE_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
+    cloudwatch:*Alarm* codedeploy:* logs:PutRetentionPolicy logs:TagResource servicediscovery:*";
+
+/// Reading and writing secrets and parameters, but not sharing them.
+const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
+    ssm:*Parameter*";
+
+/// What the administrator of a cluster may do in addition. It cannot register hosts.
+const OPERATE: &str = "ecs:CreateCluster ecs:UpdateCluster* ecs:DeleteCluster ecs:ExecuteCommand \
+    ecs:UpdateContainerInstancesState ecs:PutAttributes ecs:DeleteAttributes ssm:StartSession berth:OpenConduit \
+    berth:DrainInstances berth:*Volume berth:CancelVolumeOperation";
+
+/// A role of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Preset {
+    /// Reads everything except secrets.
+    Viewer,
+    /// Also deploys.
+    Deployer,
+    /// Does everything, or operates one cluster.
+    Admin,
+}
+
+/// The path and name of each policy, and its statements.
+pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
+    let entry = |(name, preset, is_limited): (&str, Preset, bool)| {
+        (format!("/berth/{name}"), Value::Array(preset.statements(is_limited)))
+    };
+    POLICIES.into_iter().map(entry)
+}
+
+fn allow(sid: &str, actions: &[&str], resource: Value, condition: Option<Value>) -> Value {
+    let actions: Vec<&str> = actions.iter().flat_map(|list| list.split_whitespace()).collect();
+    let mut statement = json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resource});
+    if let Some(condition) = condition {
+        statement["Condition"] = condition;
+    }
+    statement
+}
+
+// === impl Preset ===
+
+impl Preset {
+    /// The role of this name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Viewer, Self::Deployer, Self::Admin].into_iter().find(|preset| preset.name() == name)
+    }
+
+    /// Its name in the CLI and the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// The ARN of its policy. An administrator of all clusters has none.
+    pub fn policy_arn(self, is_limited: bool, scope: &Scope) -> Option<String> {
+        let (name, ..) = POLICIES.iter().find(|it| (it.1, it.2) == (self, is_limited))?;
+        Some(format!("arn:{}:iam::aws:policy/berth/{name}", scope.partition))
+    }
+
+    /// The role and cluster of a user that has a preset policy and no other.
+    pub fn of<'a>(user: &'a User, scope: &Scope) -> Option<(Self, Option<&'a String>)> {
+        if user.attached.len() != 1 || !user.inline.is_empty() || !user.groups.is_empty() {
+            return None;
+        }
+        let (_, preset, is_limited) = POLICIES.into_iter().find(|(_, preset, is_limited)| {
+            preset.policy_arn(*is_limited, scope).is_some_and(|arn| user.attached.contains(&arn))
+        })?;
+        Some((preset, user.header.tags.get(CLUSTER_TAG).filter(|_| is_limited)))
+    }
+
+    fn statements(self, is_limited: bool) -> Vec<Value> {
+        let cluster = format!("arn:*:ecs:{REGION}:*:cluster/{CLUSTER}");
+        let in_cluster = || is_limited.then(|| json!({"ArnEquals": {"ecs:cluster": cluster}}));
+        let any = || json!("*");
+        let mut all = vec![
+            allow("View", &[VIEW], any(), in_cluster()),
+            allow("ViewShared", &[VIEW_SHARED], any(), None),
+        ];
+        if self == Self::Viewer {
+            return all;
+        }
+        let passable = if is_limited { json!(["all", CLUSTER]) } else { json!("*") };
+        let passable = json!({"StringLike": {"aws:ResourceTag/berth:deployer": passable}});
+        all.extend([
+            allow("Deploy", &[DEPLOY], any(), in_cluster()),
+            allow("PassTaggedRoles", &["iam:PassRole"], any(), Some(passable)),
+            json!({"Sid": "NoHostAccess", "Effect": "Deny", "Action": "*", "Resource": "*",
+                "Condition": {"Bool": {"berth:host-access": "true"}}}),
+        ]);
+        if !is_limited {
+            all.push(allow(
+                "DeployShared",
+                &[CREATE_SHARED, CHANGE_SHARED, CHANGE_GLOBAL, SECRETS],
+                any(),
+                None,
+            ));
+            return all;
+        }
+        let named = json!([
+            format!("arn:*:secretsmanager:{REGION}:*:secret:{CLUSTER}/*"),
+            format!("arn:*:ssm:{REGION}:*:parameter/{CLUSTER}/*"),
+        ]);
+        all.push(allow("DeployShared", &[CREATE_SHARED, CHANGE_SHARED], any(), None));
+        all.push(allow("NamedSecrets", &[SECRETS], named, None));
+        if self == Self::Admin {
+            all.push(allow("Operate", &[OPERATE], any(), in_cluster()));
+        }
+        all
+    }
+}

@@ -1,0 +1,72 @@
+//! Instance profiles.
+
+use berth_proto::iam::v1 as pb;
+
+use super::{
+    LONG_NAME_LENGTH, check_quota, check_unused, checked_name, command, conflict, missing, new_header,
+};
+use crate::core::error::ApiError;
+use crate::iam::command::Command;
+use crate::iam::entity::InstanceProfile;
+use crate::iam::limits::INSTANCE_PROFILES;
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// CreateInstanceProfile.
+pub fn create(
+    request: &pb::CreateInstanceProfileRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<InstanceProfile> {
+    let name = checked_name("instanceProfileName", request.instance_profile_name(), LONG_NAME_LENGTH)?;
+    check_unused("Instance Profile", name, view.instance_profiles().map(|profile| &profile.header.name))?;
+    check_quota("InstanceProfilesPerAccount", view.instance_profiles().count() + 1, INSTANCE_PROFILES)?;
+    let header = new_header("AIPA", name, request.path.as_deref(), &request.tags, admission)?;
+    let profile = InstanceProfile { header, role: None };
+    Ok((profile.clone(), command(Command::PutInstanceProfile(profile))))
+}
+
+/// The instance profile of this name.
+pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a InstanceProfile, ApiError> {
+    view.instance_profile(name).ok_or_else(|| missing(format!("Instance Profile {name} cannot be found.")))
+}
+
+/// DeleteInstanceProfile.
+pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &State) -> Accepted<()> {
+    let profile = find(request.instance_profile_name(), view)?;
+    if profile.role.as_ref().is_some_and(|role| view.role(role).is_some()) {
+        return Err(conflict("Cannot delete entity, must remove roles from instance profile first."));
+    }
+    Ok(((), command(Command::DeleteInstanceProfile(profile.header.clone()))))
+}
+
+/// AddRoleToInstanceProfile.
+pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &State) -> Accepted<()> {
+    let mut profile = find(request.instance_profile_name(), view)?.clone();
+    let role = super::role(request.role_name.as_deref(), view)?;
+    let earlier = profile.role.replace(role.name.clone()).and_then(|name| view.role(&name));
+    check_quota("InstanceSessionsPerInstanceProfile", 1 + usize::from(earlier.is_some()), 1)?;
+    next(profile)
+}
+
+/// RemoveRoleFromInstanceProfile.
+pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &State) -> Accepted<()> {
+    let (name, role) = (request.instance_profile_name(), request.role_name());
+    let mut profile = find(name, view)?.clone();
+    if profile.role.take().as_deref() != Some(role) {
+        return Err(missing(format!("Role {role} in Instance Profile {name} cannot be found.")));
+    }
+    next(profile)
+}
+
+/// Adds and removes tags.
+pub fn retag(name: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    let mut profile = find(name, view)?.clone();
+    super::retag(&mut profile.header.tags, put, remove)?;
+    next(profile)
+}
+
+fn next(mut profile: InstanceProfile) -> Accepted<()> {
+    profile.header.generation += 1;
+    Ok(((), command(Command::PutInstanceProfile(profile))))
+}

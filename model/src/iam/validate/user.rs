@@ -1,0 +1,101 @@
+//! IAM users.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::iam::v1 as pb;
+
+use super::{
+    NAME_LENGTH, check_no_policies, check_quota, check_unused, checked_name, command, conflict, identity,
+    missing, new_header, path,
+};
+use crate::core::error::ApiError;
+use crate::iam::command::Command;
+use crate::iam::entity::{User, split_arn};
+use crate::iam::limits::USERS;
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// CreateUser.
+pub fn create(request: &pb::CreateUserRequest, view: &State, admission: &mut Admission) -> Accepted<User> {
+    let user = new(request, view, admission)?;
+    Ok((user.clone(), command(Command::PutUser(user))))
+}
+
+/// The user of this name.
+pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a User, ApiError> {
+    view.user(name).ok_or_else(|| missing(format!("The user with name {name} cannot be found.")))
+}
+
+/// The user of this name, or else the caller, given as its ARN.
+pub fn named_or_caller<'a>(name: Option<&str>, caller: &str, view: &'a State) -> Result<&'a User, ApiError> {
+    let Some(name) = name else {
+        let user = split_arn("user", caller).and_then(|(_, _, name)| view.user(name));
+        let user = user.filter(|user| view.user_arn(user) == caller);
+        return user.ok_or_else(|| {
+            ApiError::invalid("Must specify userName when calling with non-User credentials")
+        });
+    };
+    find(name, view)
+}
+
+/// UpdateUser.
+pub fn update(request: &pb::UpdateUserRequest, view: &State) -> Accepted<()> {
+    let old = request.user_name();
+    let mut user = find(old, view)?.clone();
+    if let Some(name) = request.new_user_name.as_ref().filter(|name| *name != old) {
+        check_name(name, old, view)?;
+        user.header.name.clone_from(name);
+    }
+    if let Some(given) = &request.new_path {
+        user.header.path = path(Some(given))?;
+    }
+    Ok(((), next(old, user)))
+}
+
+/// DeleteUser.
+pub fn delete(request: &pb::DeleteUserRequest, view: &State) -> Accepted<()> {
+    let user = find(request.user_name(), view)?;
+    if view.keys_of(&user.header.name).next().is_some() {
+        return Err(conflict("Cannot delete entity, must delete access keys first."));
+    }
+    if !user.groups.is_empty() {
+        return Err(conflict("Cannot delete entity, must remove users from group first."));
+    }
+    check_no_policies(&user.attached, &user.inline)?;
+    Ok(((), command(Command::DeleteUser(user.header.clone()))))
+}
+
+pub(super) fn new(
+    request: &pb::CreateUserRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Result<User, ApiError> {
+    let name = request.user_name();
+    check_name(name, "", view)?;
+    check_quota("UsersPerAccount", view.users().count() + 1, USERS)?;
+    Ok(User {
+        header: new_header("AIDA", name, request.path.as_deref(), &request.tags, admission)?,
+        attached: BTreeSet::new(),
+        inline: BTreeMap::new(),
+        boundary: identity::boundary(request.permissions_boundary.as_deref(), view)?,
+        groups: BTreeSet::new(),
+    })
+}
+
+/// The command that replaces the user who was called `old`.
+pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
+    user.header.generation += 1;
+    command(if user.header.name == old {
+        Command::PutUser(user)
+    } else {
+        Command::RenameUser(old.to_owned(), user)
+    })
+}
+
+/// A key without a user has the ARN of a user named after it, so no user may take that name.
+fn check_name(name: &str, old: &str, view: &State) -> Result<(), ApiError> {
+    checked_name("userName", name, NAME_LENGTH)?;
+    let users = view.users().map(|user| &user.header.name).filter(|other| *other != old);
+    let keys = view.access_keys().filter(|key| key.user.is_none()).map(|key| &key.id);
+    check_unused("User", name, users.chain(keys))
+}

@@ -1,0 +1,78 @@
+//! What the policy evaluator needs to know about a user or a role: its policies and its condition keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use crate::iam::Role;
+use crate::iam::entity::User;
+use crate::iam::policy::{Attached, Context, Document, Policies};
+use crate::state::State;
+
+/// Replaces a permissions boundary that was deleted while it was being set.
+static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
+    Document::stored(
+        r#"{"Statement":{"Sid":"BoundaryIsMissing","Effect":"Deny","Action":"*","Resource":"*"}}"#,
+    )
+});
+
+// === impl State ===
+
+impl State {
+    /// The version in effect of a customer managed or built-in policy.
+    pub fn managed_policy<'a>(&'a self, arn: &'a str) -> Option<Attached<'a>> {
+        Some(Attached { name: arn, document: self.policy_by_arn(arn)?.document()? })
+    }
+
+    /// Inline and managed policies. An ARN that names no known policy grants nothing.
+    pub fn identity_policies<'a>(
+        &'a self,
+        inline: &'a BTreeMap<String, Document>,
+        attached: &'a BTreeSet<String>,
+    ) -> impl Iterator<Item = Attached<'a>> {
+        let inline = inline.iter().map(|(name, document)| Attached { name, document });
+        inline.chain(attached.iter().filter_map(|arn| self.managed_policy(arn)))
+    }
+
+    /// The policies of a user and its groups, and its permissions boundary.
+    pub fn user_policies<'a>(&'a self, user: &'a User) -> Policies<'a> {
+        let groups = user.groups.iter().filter_map(|name| self.group(name));
+        let shared = groups.flat_map(|group| self.identity_policies(&group.inline, &group.attached));
+        let identity = self.identity_policies(&user.inline, &user.attached).chain(shared).collect();
+        Policies { identity, boundary: self.boundary(user.boundary.as_deref()), ..Policies::default() }
+    }
+
+    /// The policies of a role, and its permissions boundary.
+    pub fn role_policies<'a>(&'a self, role: &'a Role) -> Policies<'a> {
+        let identity = self.identity_policies(&role.inline, &role.attached).collect();
+        Policies { identity, boundary: self.boundary(role.boundary.as_deref()), ..Policies::default() }
+    }
+
+    /// The condition keys that describe a user.
+    pub fn user_context(&self, user: &User) -> Context {
+        let mut context = self.principal_context("User", self.user_arn(user), &user.header.tags);
+        context.set("aws:username", &user.header.name);
+        context.set("aws:userid", &user.header.id);
+        context
+    }
+
+    /// The condition keys that describe a session of a role.
+    pub fn role_context(&self, role: &Role, session_name: &str) -> Context {
+        let mut context = self.principal_context("AssumedRole", self.role_arn(role), &role.tags);
+        context.set("aws:userid", format!("{}:{session_name}", role.id));
+        context
+    }
+
+    fn principal_context(&self, kind: &str, arn: String, tags: &BTreeMap<String, String>) -> Context {
+        let mut context = Context::default();
+        context.set("aws:PrincipalType", kind);
+        context.set("aws:PrincipalArn", arn);
+        context.set("aws:PrincipalAccount", &self.scope.account);
+        context.set("aws:PrincipalIsAWSService", "false");
+        context.set_tags("aws:PrincipalTag", tags);
+        context
+    }
+
+    fn boundary<'a>(&'a self, arn: Option<&'a str>) -> Option<Attached<'a>> {
+        arn.map(|name| self.managed_policy(name).unwrap_or_else(|| Attached { name, document: &DENY_ALL }))
+    }
+}
