@@ -10,6 +10,7 @@ mod acme;
 mod clients;
 mod coverage;
 mod errors;
+mod iam;
 mod limits;
 mod manual;
 mod regions;

@@ -48,8 +48,13 @@ const PACKAGES: [(&str, &str); 4] = [
 ];
 
 /// Operations that take nothing and so have nothing to refuse.
-const NEVER_REFUSED: [&str; 4] =
-    ["admin.ListControllers", "admin.ListReconcilers", "admin.ListAccessKeys", "admin.SaveBackup"];
+const NEVER_REFUSED: [&str; 5] = [
+    "admin.ListControllers",
+    "admin.ListReconcilers",
+    "admin.ListAccessKeys",
+    "admin.SaveBackup",
+    "admin.WhoAmI",
+];
 
 #[test]
 fn every_operation_has_its_cases() {

@@ -50,6 +50,11 @@ cases!(
             "InvalidParameterException"
         );
     }),
+    (WhoAmI, Answered, an_administrator_key_is_reported_as_one, async |controller| {
+        let caller = controller.admin().who_am_i(pb::WhoAmIRequest {}).await.unwrap().into_inner();
+        assert!(caller.administrator && caller.policies.is_empty(), "{caller:?}");
+        assert_eq!(caller.access_key.unwrap().access_key_id, controller.identity.admin_key.access_key_id);
+    }),
     (ListAccessKeys, Answered, every_key_is_listed_without_its_secret, async |controller| {
         let key = make(&controller).await;
         let listed = controller.admin().list_access_keys(pb::ListAccessKeysRequest {}).await.unwrap();
