@@ -13,6 +13,7 @@ export function Scale({ service }) {
   const desiredCount = wanted ?? service.desiredCount ?? 0;
   const request = { ...of(service), desiredCount };
   return html`<${Action} name="Scale" to=${service.serviceName}
+    needs=${['ecs.v1.Services/UpdateService', of(service)]}
     act=${() => call('ecs.v1.Services/UpdateService', request)} done=${() => setWanted()}
     commands=${[berth(request.cluster, 'service', 'scale', service.serviceName, desiredCount), aws('ecs', 'UpdateService', request)]}>
     <label>Tasks <input type="number" min="0" max="5000" required autofocus value=${desiredCount}
@@ -28,6 +29,7 @@ export function RollBack({ service, revision = '', name = 'Roll back' }) {
   const act = () => isUnderWay ? call('ecs.v1.ServiceDeployments/StopServiceDeployment', stop)
     : call('admin.v1.Admin/RollBackService', { ...of(service), serviceRevision: revision });
   return html`<${Action} name=${name} to=${service.serviceName} act=${act}
+    needs=${isUnderWay ? ['ecs.v1.ServiceDeployments/StopServiceDeployment', stop] : ['admin.v1.Admin/RollBackService', { ...of(service), serviceRevision: revision }]}
     commands=${[berth(cluster, 'service', 'rollback', service.serviceName, ...(revision ? [short(revision)] : [])),
       isUnderWay && aws('ecs', 'StopServiceDeployment', stop)]}>
     <p>${revision ? `Rolls back to revision ${short(revision)}` : isUnderWay ? 'Stops the deployment in progress and rolls it back'
@@ -40,6 +42,7 @@ export function Deploy({ service }) {
   const [definition, setDefinition] = useState(short(service.taskDefinition));
   const request = { ...of(service), taskDefinition: definition, forceNewDeployment: true };
   return html`<${Action} name="Deploy" to=${service.serviceName} act=${() => call('ecs.v1.Services/UpdateService', request)}
+    needs=${['ecs.v1.Services/UpdateService', of(service)]}
     commands=${[berth(request.cluster, 'service', 'update', service.serviceName, '--task-definition', definition, '--force-new-deployment'),
       aws('ecs', 'UpdateService', request)]}>
     <label>Task definition <input required autofocus value=${definition} onInput=${event => setDefinition(event.target.value)} /></label>
@@ -51,6 +54,7 @@ export function Deploy({ service }) {
 export function Continue({ deployment, hook, service }) {
   const request = { serviceDeploymentArn: deployment.serviceDeploymentArn, hookId: hook.hookId, action: 'CONTINUE' };
   return html`<${Action} name="Continue" to="the deployment" act=${() => call('ecs.v1.ServiceDeployments/ContinueServiceDeployment', request)}
+    needs=${['ecs.v1.ServiceDeployments/ContinueServiceDeployment', request]}
     commands=${[berth(clusterOf(service.serviceArn), 'service', 'continue', service.serviceName), aws('ecs', 'ContinueServiceDeployment', request)]}>
     <p>The deployment is paused at ${hook.lifecycleStage?.replaceAll('_', ' ').toLowerCase()}.</p>
   <//>`;
@@ -60,6 +64,7 @@ export function StopTask({ task }) {
   const cluster = clusterOf(task.taskArn);
   const request = { cluster, task: short(task.taskArn) };
   return html`<${Action} name="Stop" to=${`task ${brief(task.taskArn)}`} danger act=${() => call('ecs.v1.Tasks/StopTask', { ...request, reason: 'Stopped in the console' })}
+    needs=${['ecs.v1.Tasks/StopTask', request]}
     commands=${[berth(cluster, 'task', 'stop', request.task), aws('ecs', 'StopTask', request)]}>
     <p>Its containers get a SIGTERM, and 30 seconds unless the task definition says otherwise.
       ${task.group?.startsWith('service:') && ' Its service starts a replacement.'}</p>
@@ -72,6 +77,7 @@ export function Drain({ instance }) {
   const [id, isDraining] = [short(instance.containerInstanceArn), instance.status === 'DRAINING'];
   const request = { cluster, containerInstances: [id], status: isDraining ? 'ACTIVE' : 'DRAINING' };
   return html`<${Action} name=${isDraining ? 'Activate' : 'Drain'} to=${`instance ${brief(id)}`}
+    needs=${['ecs.v1.ContainerInstances/UpdateContainerInstancesState', request]}
     act=${() => call('ecs.v1.ContainerInstances/UpdateContainerInstancesState', request)}
     commands=${[berth(cluster, 'instance', isDraining ? 'activate' : 'drain', id), aws('ecs', 'UpdateContainerInstancesState', request)]}>
     <p>${isDraining ? 'The instance accepts tasks again.' : 'Service tasks are replaced on other instances, then stopped here. No new tasks are placed on it.'}</p>
@@ -114,6 +120,7 @@ export function RunTask({ taskDefinition }) {
 export function DeleteService({ service }) {
   const request = { ...of(service), force: true };
   return html`<${Action} name="Delete" to=${service.serviceName} danger act=${() => call('ecs.v1.Services/DeleteService', request)}
+    needs=${['ecs.v1.Services/DeleteService', request]}
     done=${() => { location.hash = to('services'); }}
     commands=${[berth(request.cluster, 'service', 'delete', service.serviceName, '--force'), aws('ecs', 'DeleteService', request)]}>
     <p>Its ${service.runningCount || 0} tasks are stopped. Its task definitions are not deleted.</p><//>`;

@@ -7,6 +7,7 @@ let region = '';
 /** Those that are served here. */
 let regions = [];
 let ahead_ms = 0;
+let isAdministrator = true;
 let whenLoggedOut = () => {};
 
 /** A refusal, in the API's own words. */
@@ -39,7 +40,7 @@ async function post(path, body, { signal, within = region } = {}) {
 }
 
 const entered = who => {
-  regions = who.regions;
+  ({ regions, isAdministrator } = who);
   return who;
 };
 export const login = async proof => entered(await (await post('login', proof)).json());
@@ -71,6 +72,16 @@ export async function call(operation, body = {}, named = region) {
   }
 }
 
+/** For each request of an operation, why the user may not make it, or `null`. Nothing is called. */
+export async function denials(operation, requests) {
+  if (isAdministrator) return requests.map(() => null);
+  const found = [];
+  for (let at = 0; at < requests.length; at += 100) {
+    found.push(...await (await post(`may/berth.${operation}`, requests.slice(at, at + 100))).json());
+  }
+  return found;
+}
+
 /** All of a list that comes in pages. */
 export async function all(operation, body, member, most = 100) {
   const found = [];
@@ -83,8 +94,10 @@ export async function all(operation, body, member, most = 100) {
   return found;
 }
 
-/** Describes what is named, so many at a time as the API takes. */
-export async function described(operation, body, names, list, member, atOnce = 100) {
+/** Describes what is named, so many at a time as the API takes. What the user may not describe is left out. */
+export async function described(operation, body, listed, list, member, atOnce = 100) {
+  const denied = await denials(operation, listed.map(name => ({ ...body, [list]: [name] })));
+  const names = listed.filter((_, at) => !denied[at]);
   const parts = [];
   for (let at = 0; at < names.length; at += atOnce) {
     parts.push(call(operation, { ...body, [list]: names.slice(at, at + atOnce) }));

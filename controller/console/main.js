@@ -2,7 +2,7 @@
 
 import { html, render, useEffect, useRef, useState } from './view.js';
 import { chooseRegion, follow, login, logout, onLoggedOut, pause, session } from './api.js';
-import { Careful, Commands, Fault, Life, to } from './ui.js';
+import { Careful, Commands, Fault, Life, count, to, useDenial } from './ui.js';
 import { Search } from './search.js';
 import { Start } from './start.js';
 import { Service, Services } from './services.js';
@@ -27,6 +27,15 @@ const PAGES = {
   events: [Events, 'Events'],
   clusters: [Clusters, 'Clusters'],
   controllers: [Controllers, 'Controllers'],
+};
+/** The request without which a page has nothing to show. */
+const NEEDS = {
+  definitions: ['ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies'],
+  balancers: ['elb.v2.LoadBalancers/DescribeLoadBalancers'],
+  alarms: ['cloudwatch.v1.Alarms/DescribeAlarms'],
+  values: ['secretsmanager.v1.Secrets/ListSecrets'],
+  clusters: ['ecs.v1.Clusters/ListClusters'],
+  controllers: ['admin.v1.Admin/ListControllers'],
 };
 /** Reached from others. */
 const BELOW = {
@@ -57,6 +66,21 @@ function usePlace() {
   return now;
 }
 
+/** A page that the user may not see stays reachable, because it explains the denial. */
+function PageLink({ path, title, isCurrent }) {
+  const denial = useDenial(NEEDS[path]);
+  return html`<a href=${to(path)} aria-current=${isCurrent ? 'page' : undefined} class=${denial ? 'denied' : undefined}
+    title=${denial || undefined}>${title}</a>`;
+}
+
+/** Says so if roles have rights that no policy gave them. */
+function AccessMode({ who }) {
+  if (who.isStrict) return null;
+  const audited = who.auditedRoles > 0 && `${count(who.auditedRoles, 'role is', 'roles are')} in audit mode. `;
+  return html`<p class="access-mode">This cluster is not in strict mode: roles without a policy have default rights. ${audited}
+    See <code>berth iam enforce</code>.</p>`;
+}
+
 function Frame({ who }) {
   const { page, rest, query } = usePlace();
   const [region, setRegion] = useState('');
@@ -84,13 +108,15 @@ function Frame({ who }) {
       ${who.regions.length > 1 && html`<select aria-label="Region" onChange=${choose}>
         ${who.regions.map(one => html`<option value=${one === who.region ? '' : one}>${one}</option>`)}</select>`}
       <${Life} />
-      <details class="who"><summary>${who.accessKeyId}</summary><div>
+      <details class="who"><summary>${who.isAdministrator ? who.accessKeyId : who.arn.split('/').pop()}</summary><div>
+        <p>${who.arn}</p>
+        <p>${who.isAdministrator ? 'Administrator: you may do everything.' : 'You may do what your policies allow.'}</p>
         <p>Berth ${who.version}, ${who.region}</p><button onClick=${out}>Log out</button></div></details>
     </header>
     <nav aria-label="Pages">${Object.entries(PAGES).map(([path, [, title]]) => html`
-      <a href=${to(path)} aria-current=${path === page || (isBelow && path === name) ? 'page' : undefined}>${title}</a>`)}</nav>
+      <${PageLink} key=${`${region} ${path}`} path=${path} title=${title} isCurrent=${path === page || (isBelow && path === name)} />`)}</nav>
     <main id="main" tabindex="-1"><${Careful} key=${`${region} ${page}/${rest.join('/')}`}>
-      <${Page} path=${rest} query=${query} /><//></main>`;
+      <${Page} path=${rest} query=${query} /><//>${!page && html`<${AccessMode} who=${who} />`}</main>`;
 }
 
 const Lost = () => html`<h1>Page not found</h1><p><a href="#/">Go to the overview</a></p>`;

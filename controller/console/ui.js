@@ -1,7 +1,7 @@
 // What pages are made of.
 
 import { html, useEffect, useLayoutEffect, useRef, useState, useErrorBoundary } from './view.js';
-import { life, listen, now } from './api.js';
+import { denials, life, listen, now } from './api.js';
 
 /** The last part of an ARN or path. */
 export const short = arn => (arn || '').split('/').pop();
@@ -73,7 +73,20 @@ export function Careful({ children }) {
   return html`<p class="fault">This part cannot be shown: ${fault.message} <button onClick=${again}>Try again</button></p>`;
 }
 
-export const Fault = ({ fault }) => html`<p class="fault" role="alert"><b>${fault.name}</b> ${fault.message}</p>`;
+const DENIED = 'AccessDeniedException';
+export const Fault = ({ fault }) => html`<p class="fault" role="alert"><b>${fault.name}</b> ${fault.message}
+  ${fault.name === DENIED && html`<br />Your policies do not allow this. An administrator can change them.`}</p>`;
+
+/** Why the user may not make a request, `[operation, body]`. The API has the last word, so an unknown result allows it. */
+export function useDenial(needs) {
+  const [denial, setDenial] = useState(null);
+  useEffect(() => {
+    let isOver = false;
+    if (needs) denials(needs[0], [needs[1] || {}]).then(([found]) => isOver || setDenial(found), () => {});
+    return () => { isOver = true; };
+  }, [JSON.stringify(needs)]);
+  return denial;
+}
 
 // --- small things ---
 
@@ -171,9 +184,10 @@ export function aws(service, operation, request) {
 
 /**
  * A button, and the dialog in which it is done `to` something: what `children` asks for, the commands that do the same, and the
- * API's answer if it refuses.
+ * API's answer if it refuses. It is disabled if the user may not make the request in `needs`.
  */
-export function Action({ name, to, act, commands, children, done, danger }) {
+export function Action({ name, to, act, commands, children, done, danger, needs }) {
+  const denial = useDenial(needs);
   const [isOpen, setOpen] = useState(false);
   const [state, setState] = useState({});
   const dialog = useRef();
@@ -197,7 +211,8 @@ export function Action({ name, to, act, commands, children, done, danger }) {
       setState({ fault });
     }
   };
-  return html`<button type="button" aria-label=${title} onClick=${() => setOpen(true)}>${name}</button>
+  return html`<button type="button" aria-label=${title} disabled=${Boolean(denial)} title=${denial || undefined}
+    onClick=${() => setOpen(true)}>${name}</button>
     ${isOpen && html`<dialog ref=${dialog} onClose=${close} aria-label=${title}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>

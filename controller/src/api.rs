@@ -1,7 +1,7 @@
 //! The middleware of the API, and what the handlers of all services share.
 //!
 //! ```text
-//! request ► edge (id, count) ► load (bound) ► authenticate ► usage (bound a key) ► authorise ► region ► trace ► lengths ► handler
+//! request ► edge (id, count) ► load (bound) ► authenticate ► usage (bound a key) ► region ► authorise ► trace ► lengths ► handler
 //!   handler: linearized view ► validate ► propose ► view at that revision ► render
 //! ```
 //!
@@ -30,6 +30,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 pub(crate) mod audit;
 pub mod auth;
+pub(crate) mod authorization;
 pub mod dependencies;
 pub mod edge;
 pub(crate) mod error;
@@ -43,6 +44,7 @@ pub(crate) mod trace;
 pub(crate) mod usage;
 
 use auth::{Authenticator, NotASealingKey};
+use authorization::{Authorizer, Operations};
 pub use dependencies::{
     Basis, ConduitSource, Consensus, LogSource, Membership, MetricSource, ProposeError, ProxySource,
     Reconcilers, RemoveError, UsageSource,
@@ -163,6 +165,12 @@ impl Api {
         Arc::clone(&self.authenticator)
     }
 
+    /// What decides about requests, by the declarations in `operations`.
+    pub(crate) fn authorizer(&self, operations: &'static Operations) -> Authorizer {
+        let parts = &self.handlers.shared().parts;
+        Authorizer { consensus: Arc::clone(&parts.consensus), clock: parts.clock.clone(), operations }
+    }
+
     /// The way into containers, and to sessions at other controllers.
     pub(crate) fn conduits(&self) -> Arc<dyn ConduitSource> {
         Arc::clone(&self.handlers.shared().parts.conduits)
@@ -179,7 +187,12 @@ impl Api {
     }
 
     /// Adds health and reflection to `routes` and puts the middleware in front. The layer added last runs first.
-    pub(crate) fn routes(&self, routes: Routes, is_throttled: edge::IsThrottled) -> Result<Routes, Error> {
+    pub(crate) fn routes(
+        &self,
+        routes: Routes,
+        operations: &'static Operations,
+        is_throttled: edge::IsThrottled,
+    ) -> Result<Routes, Error> {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(DESCRIPTOR_SET)
@@ -194,8 +207,8 @@ impl Api {
             .into_axum_router()
             .layer(lengths::layer())
             .layer(from_fn(trace::trace))
+            .layer(from_fn_with_state(self.authorizer(operations), authorization::authorize))
             .layer(from_fn_with_state(self.regions.clone(), region::choose))
-            .layer(from_fn(auth::authorise))
             .layer(from_fn_with_state((self.usage.clone(), is_throttled), usage::limit))
             .layer(from_fn_with_state(Arc::clone(&self.authenticator), auth::authenticate))
             .layer(from_fn_with_state((self.load.clone(), is_throttled), load::bound))

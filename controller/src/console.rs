@@ -4,6 +4,7 @@
 //! GET  /console/                      the page, and under assets/ what it is made of
 //! POST /console/login                 an access key for a cookie
 //! POST /console/call/SERVICE/METHOD   what the API has, in JSON, as whoever is logged in
+//! POST /console/may/SERVICE/METHOD    whether such calls would be allowed
 //! GET  /console/live                  what changes, from the feed
 //! GET  /console/terminal              a WebSocket into a container
 //! ```
@@ -31,17 +32,19 @@ mod calls;
 mod live;
 mod login;
 mod origin;
+mod rights;
 mod terminal;
 
 use login::Attempts;
 
 use crate::api::Api;
 use crate::api::auth::Authenticator;
+use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
 use crate::feed::Feed;
 use crate::limits::{BODIES_BYTES, CONSOLE_PAGES, STRANGERS_BYTES};
 use crate::protocol::Transport;
-use crate::protocol::direct::{Fault, Room};
+use crate::protocol::direct::{self, Fault, Room};
 use crate::region::{Chosen, Regions};
 
 /// What the pages are served from.
@@ -49,6 +52,7 @@ pub(crate) struct Console {
     routes: Routes,
     feed: Feed,
     authenticator: Arc<Authenticator>,
+    authorizer: Authorizer,
     regions: Regions,
     clock: Clock,
     entropy: Entropy,
@@ -79,6 +83,7 @@ impl Console {
             routes,
             feed,
             authenticator: api.authenticator(),
+            authorizer: direct::authorizer(api),
             regions: api.regions(),
             clock,
             entropy,
@@ -101,6 +106,7 @@ impl Console {
             .route("/console/logout", post(login::logout))
             .route("/console/session", get(login::session))
             .route("/console/call/{service}/{operation}", post(calls::call))
+            .route("/console/may/{service}/{operation}", post(rights::may))
             .route("/console/live", get(live::live))
             .route("/console/terminal", get(terminal::connect))
             .with_state(Arc::new(self));

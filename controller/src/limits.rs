@@ -285,6 +285,13 @@ pub const METRIC_KEY_BYTES: usize = 1_024;
 /// Metrics of one answer to a controller that copies them.
 pub const COPIED_METRICS: usize = 500;
 
+/// Actions on resources, and values of condition keys, that are evaluated for one request. A request with more is rejected.
+pub const AUTHORIZATION_CHECKS: usize = 2_000;
+/// How often the credential and the rights of an open stream are checked again.
+pub const STREAM_RECHECK: Duration = Duration::from_secs(1);
+/// How long a controller waits for the current state before it rejects a credential that it does not know.
+pub const UNKNOWN_CREDENTIAL: Duration = Duration::from_secs(1);
+
 /// Pages of the console that hear of changes at a time; another is told that there are too many.
 pub const CONSOLE_PAGES: usize = 1_000;
 /// What happens within this time comes to a page at once.
@@ -293,6 +300,8 @@ pub const CONSOLE_BATCH: Duration = Duration::from_millis(250);
 pub const CONSOLE_BEAT: Duration = Duration::from_secs(3);
 /// Things of one batch that are named; beyond it the page looks at everything anew.
 pub const CONSOLE_CHANGES: usize = 1_000;
+/// Bytes of the requests that a page has checked against its rights at once. A longer list is rejected.
+pub const CONSOLE_PROBE_BYTES: usize = 64 << 10;
 /// How long somebody stays logged in to the console.
 pub const LOGIN_DURATION: Duration = Duration::from_secs(12 * 3_600);
 /// Wrong access keys that an address may try in each period; beyond it, right ones are refused as well.

@@ -135,7 +135,7 @@ impl Endpoint {
             return self.answer_stranger(codec, &request, body, id).await;
         }
         // Nothing is kept for somebody who names no key of ours.
-        let (authorization, held) = match self.held(&request.headers) {
+        let (authorization, held) = match self.held(&request.headers).await {
             Ok(known) => known,
             Err(fault) => {
                 body::discard(body).await;
@@ -144,7 +144,7 @@ impl Endpoint {
         };
         let sent = self.room.collect(body).await?;
         authorization.verify(&request, &sent.bytes, &held.secret, self.clock.unix_ms())?;
-        let principal = held.principal;
+        let principal = held.principal.connected(&request.extensions);
         let body = body::unpack(&request.headers, sent.bytes.clone())?;
         let found = codec.operation(&request, &body);
         let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;
@@ -194,11 +194,13 @@ impl Endpoint {
     }
 
     /// The key that a request says it is signed with.
-    fn held<'a>(&self, headers: &'a HeaderMap) -> Result<(Authorization<'a>, Held), Fault> {
+    async fn held<'a>(&self, headers: &'a HeaderMap) -> Result<(Authorization<'a>, Held), Fault> {
         let authorization = Authorization::of(headers)?;
         let token = headers.get(SESSION_TOKEN).map(|token| token.to_str());
         let token = token.transpose().map_err(|_| Refusal::Unrecognized)?;
-        let held = self.authenticator.credentials(authorization.access_key_id, token, self.clock.unix_ms());
+        let held =
+            || self.authenticator.credentials(authorization.access_key_id, token, self.clock.unix_ms());
+        let held = self.authenticator.current(held).await;
         Ok((authorization, held.map_err(not_held)?))
     }
 }

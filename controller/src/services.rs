@@ -1,8 +1,11 @@
 //! The services of the API, one module each.
 
+use std::sync::LazyLock;
+
 use tonic::service::Routes;
 
 use self::definition::{AwsService, Definition};
+use crate::api::authorization::Operations;
 use crate::api::{self, Api};
 use crate::reconcile::Start;
 
@@ -51,7 +54,19 @@ pub(crate) static ALL: &[&Definition] = &[
 /// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.
 pub fn routes(api: &Api, others: Routes) -> Result<Routes, api::Error> {
     let routes = ALL.iter().fold(others, |routes, service| (service.routes)(routes, api.handlers()));
-    api.routes(routes, is_throttled)
+    api.routes(routes, operations(), is_throttled)
+}
+
+/// What the operations of all services need of their callers.
+pub(crate) fn operations() -> &'static Operations {
+    static OPERATIONS: LazyLock<Operations> = LazyLock::new(|| {
+        let mut operations = Operations::default();
+        for service in ALL {
+            operations.package(service.package, service.permissions);
+        }
+        operations
+    });
+    &OPERATIONS
 }
 
 /// The service with this protobuf package.

@@ -216,6 +216,7 @@ impl Global {
             ca: variable("BERTH_CA"),
             access_key_id: variable("BERTH_ACCESS_KEY_ID"),
             secret_access_key: variable("BERTH_SECRET_ACCESS_KEY"),
+            session_token: variable("BERTH_SESSION_TOKEN"),
             cluster: self.cluster.clone(),
             region: self.region.clone(),
         }

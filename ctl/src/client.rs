@@ -117,6 +117,7 @@ impl Client {
                 .access_key
                 .as_ref()
                 .map(|(id, secret)| Signer::new(id.clone(), secret.clone(), clock.clone()))
+                .map(|signer| signer.with_session_token(connection.session_token.as_deref()))
                 .map(|signer| signer.in_region(connection.region.as_deref())),
         );
         let connect: Connect =

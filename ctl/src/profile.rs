@@ -62,6 +62,7 @@ pub(crate) struct Overrides {
     pub(crate) ca: Option<String>,
     pub(crate) access_key_id: Option<String>,
     pub(crate) secret_access_key: Option<String>,
+    pub(crate) session_token: Option<String>,
     pub(crate) cluster: Option<String>,
     pub(crate) region: Option<String>,
 }
@@ -73,6 +74,8 @@ pub(crate) struct Connection {
     pub(crate) ca_pem: Option<String>,
     /// Id and secret.
     pub(crate) access_key: Option<(String, String)>,
+    /// If the access key is a temporary one.
+    pub(crate) session_token: Option<String>,
     pub(crate) cluster: String,
     /// `None` is the deployment's own.
     pub(crate) region: Option<String>,
@@ -187,7 +190,8 @@ impl Profile {
             return Err(Failure::usage(format!("`{region}` is not a valid region"))
                 .hint("a region may contain only lower-case letters, digits and hyphens"));
         }
-        Ok(Connection { endpoints, ca_pem, access_key, cluster, region })
+        let session_token = overrides.session_token.clone().filter(|_| overrides.access_key_id.is_some());
+        Ok(Connection { endpoints, ca_pem, access_key, session_token, cluster, region })
     }
 }
 

@@ -219,6 +219,8 @@ pub enum Command {
     Iam(Box<crate::iam::command::Command>),
     /// Sets or removes the resource policy of a secret.
     SetSecretPolicy(Box<SetSecretPolicy>),
+    /// Changes the access mode.
+    Access(crate::access::Command),
 }
 
 /// A command for a region.
@@ -262,6 +264,7 @@ impl Command {
                 | Self::NoteKeyUse(_)
                 | Self::Iam(_)
                 | Self::RaiseLevel(_)
+                | Self::Access(_)
                 | Self::InRegion(_)
         )
     }

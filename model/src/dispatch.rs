@@ -119,6 +119,7 @@ impl Context<'_> {
             Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
             Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
             Command::NoteStandings(notes) => elbv2::apply::note(self, notes),
+            Command::Access(command) => crate::access::apply::apply(self, command),
             Command::RaiseLevel(level) => self.raise_level(*level),
             Command::PutSecurityGroup(group) => ec2::apply::put(self, group),
             Command::DeleteSecurityGroup(id) => ec2::apply::delete(self, id),
@@ -143,6 +144,7 @@ impl Context<'_> {
         if level <= self.state.level {
             return UNCHANGED;
         }
+        crate::access::apply::begin_audit(self, level);
         self.state.level = level;
         APPLIED
     }

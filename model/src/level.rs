@@ -90,6 +90,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::EndAgent(_) => 1,
+            Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::Volume(_) => 12,
             Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,

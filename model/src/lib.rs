@@ -14,6 +14,7 @@ extern crate self as berth_model;
 #[path = "../tests/sim/fixture.rs"]
 mod fixture;
 
+pub mod access;
 pub mod acm;
 pub mod application_autoscaling;
 pub mod apply;

@@ -99,6 +99,9 @@ pub struct State {
     /// Users, groups, managed policies and instance profiles.
     #[serde(default, skip_serializing_if = "crate::iam::Tables::is_empty")]
     pub(crate) iam: crate::iam::Tables,
+    /// Strict mode, and the roles in audit mode. The deployment's.
+    #[serde(default, skip_serializing_if = "crate::access::Tables::is_empty")]
+    pub(crate) access: crate::access::Tables,
     /// Load balancers.
     #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
     pub(crate) elb: elbv2::Tables,

@@ -20,6 +20,9 @@ pub use signer::Signer;
 /// The metadata that a token travels in.
 pub const METADATA: &str = "authorization";
 
+/// The metadata that carries the session token of temporary credentials.
+pub const SESSION_METADATA: &str = "x-amz-security-token";
+
 /// How far the clocks of two hosts may differ.
 pub const LEEWAY: Duration = Duration::from_secs(60);
 

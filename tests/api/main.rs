@@ -6,6 +6,7 @@
 //! Tests begin in the order of their names. Those that wait long have early ones, so that nobody waits for them at the end.
 #![forbid(unsafe_code)]
 
+mod access;
 mod acme;
 mod clients;
 mod coverage;

@@ -1,4 +1,4 @@
-//! Who calls, and what it may call.
+//! Authentication: who calls. What it may do is decided in [`super::authorization`].
 //!
 //! A request carries a token that its sender signed with the secret of an access key. The key is looked up in the
 //! state, its secret unsealed, the token verified, and the [`Principal`] put into the request's extensions, where
@@ -12,61 +12,33 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use berth_model::core::arn::Scope;
-use berth_model::core::id::Region;
-use berth_model::iam::access_key::{KeyStatus, Role};
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::Role;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{AccessKey, ClusterIdentity};
 use berth_process::token;
 use http::HeaderMap;
-use http::request::Parts;
-use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::Consensus;
-use super::error::{Error, IntoStatus, Unauthenticated};
+use super::error::{Error, Unauthenticated};
 use crate::error::Unavailable;
+use crate::limits::UNKNOWN_CREDENTIAL;
 
 mod access;
 pub(crate) mod grant;
 pub(crate) mod oidc;
+mod principal;
 mod seal;
 pub(crate) mod session;
 mod verified;
 
-pub(in crate::api) use access::confine;
-pub(crate) use access::{check, is_open_to_all};
+pub(crate) use access::{check, is_open_to_all, is_under_policies};
+pub use principal::{Origin, Principal, TaskRole};
 pub use seal::{NotASealingKey, SealingKey};
-pub(crate) use session::Assumed;
+pub(crate) use session::{Assumed, Claims};
 use verified::Verified;
-
-/// Who calls.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Principal {
-    /// The access key that it proved to hold.
-    pub access_key_id: Arc<str>,
-    /// What it may do.
-    pub role: Role,
-    /// The task that it is, when it is one.
-    pub task: Option<Arc<TaskRole>>,
-    /// The role that it assumed and the name of the session, `ROLE/SESSION`.
-    pub session: Option<Arc<str>>,
-}
-
-/// A task that calls with the credentials of its role.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskRole {
-    /// ARN of the role.
-    pub role_arn: String,
-    /// The task.
-    pub task_id: String,
-    /// The region that it may act in, if that is not the deployment's own.
-    #[serde(default)]
-    pub region: Option<String>,
-    /// The cluster that it may act in.
-    pub cluster: String,
-}
 
 /// Knows callers by their tokens.
 pub(crate) struct Authenticator {
@@ -86,40 +58,6 @@ pub(crate) struct Held {
     pub(crate) principal: Principal,
 }
 
-// === impl Principal ===
-
-impl Principal {
-    /// The holder of an access key.
-    pub fn of_key(id: impl Into<Arc<str>>, role: Role) -> Self {
-        Self { access_key_id: id.into(), role, task: None, session: None }
-    }
-
-    /// A task. Its bucket of calls is that of its role.
-    pub fn of_task(task: TaskRole) -> Self {
-        let access_key_id = task.role_arn.as_str().into();
-        Self { access_key_id, role: Role::Task, task: Some(Arc::new(task)), session: None }
-    }
-
-    /// Whether it has no key, and somebody vouches for it: nothing that it makes can end with its key.
-    pub(crate) fn is_vouched_for(&self) -> bool {
-        self.task.is_none() && self.access_key_id.starts_with("arn:")
-    }
-
-    /// Its name in what it makes, such as the `registeredBy` of a task definition.
-    pub fn arn(&self, scope: &Scope) -> String {
-        if let Some(task) = &self.task {
-            let role = task.role_arn.rsplit('/').next().unwrap_or_default();
-            let (partition, account) = (&scope.partition, &scope.account);
-            return format!("arn:{partition}:sts::{account}:assumed-role/{role}/{}", task.task_id);
-        }
-        let (partition, account) = (&scope.partition, &scope.account);
-        match &self.session {
-            Some(session) => format!("arn:{partition}:sts::{account}:assumed-role/{session}"),
-            None => format!("arn:{partition}:iam::{account}:user/{}", self.access_key_id),
-        }
-    }
-}
-
 // === impl Authenticator ===
 
 impl Authenticator {
@@ -134,14 +72,28 @@ impl Authenticator {
         Ok(Self { consensus, sealing_key, peer_key, proxy_key, clock, verified: Verified::default() })
     }
 
-    /// Puts the principal of a request into it.
-    fn authenticate(&self, request: &mut Parts) -> Result<(), Error> {
-        if access::is_open_to_all(request.uri.path()) || request.extensions.get::<Principal>().is_some() {
-            return Ok(());
+    /// Runs `authenticate`, and once more on the current state if it does not know the credential. Another controller
+    /// may have created it a moment ago.
+    pub(crate) async fn current<T>(&self, authenticate: impl Fn() -> Result<T, Error>) -> Result<T, Error> {
+        match authenticate() {
+            Err(Error::Unauthenticated(Unauthenticated::UnknownKey(_) | Unauthenticated::SessionExpired)) => {
+            }
+            known => return known,
         }
-        let principal = self.principal(bearer(&request.headers).map_err(Unauthenticated::from)?)?;
-        request.extensions.insert(principal);
-        Ok(())
+        // Without a quorum the local state decides.
+        drop(tokio::time::timeout(UNKNOWN_CREDENTIAL, self.consensus.linearized_view()).await);
+        authenticate()
+    }
+
+    /// Who signed the bearer token of a gRPC request.
+    fn signer(&self, headers: &HeaderMap) -> Result<Principal, Error> {
+        let token = bearer(headers).map_err(Unauthenticated::from)?;
+        let Some(session) = headers.get(token::SESSION_METADATA) else { return self.principal(token) };
+        let id = token::access_key_id(token).map_err(Unauthenticated::from)?;
+        let now_unix_ms = self.clock.unix_ms();
+        let held = self.credentials(&id, Some(session.to_str().unwrap_or_default()), now_unix_ms)?;
+        token::verify(token, &held.secret, now_unix_ms).map_err(Unauthenticated::from)?;
+        Ok(held.principal)
     }
 
     /// The secret that belongs to an access key id, and to a session token if there is one.
@@ -151,58 +103,27 @@ impl Authenticator {
         session: Option<&str>,
         now_unix_ms: i64,
     ) -> Result<Held, Error> {
+        let (view, now) = (self.consensus.view(), Timestamp::from_unix_ms(now_unix_ms));
+        if view.cluster_id().is_empty() {
+            return Err(Unavailable("this controller has not joined its cluster yet".into()).into());
+        }
         let Some(token) = session else {
-            let (secret, role) = self.secret(id)?;
-            return Ok(Held { secret, principal: Principal::of_key(id, role) });
+            let key = principal::usable_key(id, &view, now)?;
+            let secret = self.sealing_key.unseal(id, &key.sealed_secret);
+            let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.to_owned()))?;
+            return Ok(Held { secret, principal: Principal::of_stored(key, &view) });
         };
         let opened = session::open(&self.sealing_key, id, token);
         let opened = opened.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()))?;
-        if now_unix_ms >= opened.until_unix_ms {
-            return Err(Unauthenticated::SessionExpired.into());
-        }
-        let mut principal = match (opened.task, &opened.assumed) {
-            (Some(task), _) => self.running(task)?,
-            (None, Some(assumed)) if opened.parent.is_empty() => self.vouched_for(assumed)?,
-            // A session ends with the key that it was made with.
-            (None, _) => {
-                let (_, role) = self.secret(&opened.parent)?;
-                Principal::of_key(opened.parent, role)
-            }
-        };
-        principal.session = opened.assumed.map(|one| format!("{}/{}", one.role, one.session).into());
-        Ok(Held { secret: opened.secret, principal })
+        Ok(Held {
+            secret: opened.secret,
+            principal: Principal::of_claims(Arc::new(opened.claims), &view, now)?,
+        })
     }
 
-    /// Credentials that act for a key until then.
-    pub(crate) fn issue_session(
-        &self,
-        parent: &str,
-        until_unix_ms: i64,
-        entropy: &Entropy,
-    ) -> session::Temporary {
-        session::issue(&self.sealing_key, session::Holder::Key(parent), until_unix_ms, entropy)
-    }
-
-    /// The same in a role; without a key, for somebody for whom an identity provider vouches.
-    pub(crate) fn issue_role_session(
-        &self,
-        parent: Option<&str>,
-        assumed: Assumed,
-        until_unix_ms: i64,
-        entropy: &Entropy,
-    ) -> session::Temporary {
-        let holder = session::Holder::Role(parent.unwrap_or_default(), assumed);
-        session::issue(&self.sealing_key, holder, until_unix_ms, entropy)
-    }
-
-    /// Credentials that act for a task until then, or until the task ends.
-    pub(crate) fn issue_task_session(
-        &self,
-        task: TaskRole,
-        until_unix_ms: i64,
-        entropy: &Entropy,
-    ) -> session::Temporary {
-        session::issue(&self.sealing_key, session::Holder::Task(task), until_unix_ms, entropy)
+    /// Temporary credentials.
+    pub(crate) fn issue(&self, claims: Claims, entropy: &Entropy) -> session::Temporary {
+        session::issue(&self.sealing_key, claims, entropy)
     }
 
     /// Encrypts the secret of a new key, as the state keeps it.
@@ -215,42 +136,13 @@ impl Authenticator {
         self.sealing_key.unseal(id, sealed)
     }
 
-    /// A task that has not ended; what an ended one held opens nothing.
-    fn running(&self, task: TaskRole) -> Result<Principal, Error> {
-        let id = task.task_id.parse().ok();
-        let region = task.region.as_deref().map(Region::new);
-        let view = self.consensus.view().in_region(region.as_ref());
-        let is_running = id.is_some_and(|id| view.task(id).is_some_and(|it| !it.is_stopped()));
-        if is_running { Ok(Principal::of_task(task)) } else { Err(Unauthenticated::SessionExpired.into()) }
-    }
-
-    /// Somebody without a key: he is an administrator, for as long as the role is there.
-    fn vouched_for(&self, assumed: &Assumed) -> Result<Principal, Error> {
-        let view = self.consensus.view();
-        let role = view.role(&assumed.role).filter(|role| Some(&role.id) == assumed.role_id.as_ref());
-        let role = role.ok_or(Unauthenticated::SessionExpired)?;
-        Ok(Principal::of_key(view.scope().role(&role.path, &role.name), Role::Admin))
-    }
-
-    fn secret(&self, id: &str) -> Result<(String, Role), Error> {
-        let view = self.consensus.view();
-        if view.cluster_id().is_empty() {
-            return Err(Unavailable("this controller has not joined its cluster yet".into()).into());
-        }
-        let key = view.access_key(id).filter(|key| key.status == KeyStatus::Active);
-        let key = key.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()))?;
-        let secret = self.sealing_key.unseal(id, &key.sealed_secret);
-        let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.to_owned()))?;
-        Ok((secret, key.role))
-    }
-
     /// Who signed a token.
     pub(crate) fn principal(&self, token: &str) -> Result<Principal, Error> {
         let id = token::access_key_id(token).map_err(Unauthenticated::from)?;
         let view = self.consensus.view();
         let now_unix_ms = self.clock.unix_ms();
         let known = view.access_key(&id);
-        if known.is_some_and(|key| key.status == KeyStatus::Disabled) {
+        if known.is_some_and(|key| !key.is_usable(Timestamp::from_unix_ms(now_unix_ms))) {
             return Err(Unauthenticated::UnknownKey(id).into());
         }
         let Some(key) = known else {
@@ -262,7 +154,7 @@ impl Authenticator {
         let secret = self.sealing_key.unseal(&id, &key.sealed_secret);
         let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.clone()))?;
         let claims = token::verify(token, &secret, now_unix_ms).map_err(Unauthenticated::from)?;
-        let principal = Principal::of_key(id, key.role);
+        let principal = Principal::of_stored(key, &view);
         let until_unix_ms = claims.expires_at.saturating_mul(1_000);
         self.verified.remember(token, &key.sealed_secret, &principal, now_unix_ms, until_unix_ms);
         Ok(principal)
@@ -290,18 +182,14 @@ pub(crate) async fn authenticate(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    match authenticator.authenticate(&mut parts) {
-        Ok(()) => next.run(Request::from_parts(parts, body)).await,
-        Err(error) => Status::from(error).into_http(),
+    if !access::is_open_to_all(parts.uri.path()) && parts.extensions.get::<Principal>().is_none() {
+        let principal = match authenticator.current(|| authenticator.signer(&parts.headers)).await {
+            Ok(principal) => principal.connected(&parts.extensions),
+            Err(error) => return Status::from(error).into_http(),
+        };
+        parts.extensions.insert(principal);
     }
-}
-
-/// The layer that lets nobody call what its role has no business with.
-pub(crate) async fn authorise(request: Request, next: Next) -> Response {
-    match access::check(request.uri().path(), request.extensions().get::<Principal>()) {
-        Ok(()) => next.run(request).await,
-        Err(error) => error.into_status().into_http(),
-    }
+    next.run(Request::from_parts(parts, body)).await
 }
 
 /// The token that a request carries.

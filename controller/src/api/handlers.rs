@@ -16,7 +16,7 @@ use tracing::{Span, debug};
 
 use super::auth::grant::Sessions;
 use super::auth::oidc::Providers;
-use super::auth::{Authenticator, Principal, confine};
+use super::auth::{Authenticator, Principal};
 use super::error::{Error, Unauthenticated};
 use super::load::Load;
 use super::{Basis, Parts, ProposeError};
@@ -157,7 +157,7 @@ impl Handlers {
     }
 }
 
-/// The caller of a request, and the request itself, if the caller may ask it of the cluster that it names.
+/// The caller of a request, and the request itself.
 fn open<Q: InCluster>(request: Request<Q>) -> Result<(Caller, Q), Error> {
     let (_metadata, extensions, request) = request.into_parts();
     let caller = Caller::of(&extensions, Q::IS_OF_REGION, request.cluster())?;
@@ -174,12 +174,11 @@ pub(crate) fn note_cluster(cluster: Option<&str>) {
 // === impl Caller ===
 
 impl Caller {
-    /// Who made a request about this cluster, if that is allowed.
+    /// Who made a request about this cluster.
     fn of(extensions: &Extensions, is_of_region: bool, cluster: Option<&str>) -> Result<Self, Error> {
         note_cluster(cluster);
         let principal = extensions.get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
         let region = Chosen::of(extensions).filter(|_| is_of_region).cloned();
-        confine(&principal, region.as_ref(), cluster)?;
         Ok(Self { principal, region })
     }
 }

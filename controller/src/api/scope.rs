@@ -1,7 +1,6 @@
 //! The scope of a request: a cluster, a region, or the whole deployment.
 //!
-//! The scope selects the view that a handler reads, restricts a task's credentials to its own cluster, and is recorded
-//! in the trace.
+//! The scope selects the view that a handler reads, and is recorded in the trace.
 
 /// A request that may name a cluster.
 pub(crate) trait InCluster: Send + Sync {

@@ -30,7 +30,7 @@ pub(super) async fn call(
         return refusal(StatusCode::FORBIDDEN, &fault);
     }
     let principal = match console.principal(&request.headers) {
-        Ok(principal) => principal,
+        Ok(principal) => principal.connected(&request.extensions),
         Err(fault) => return stranger(&fault),
     };
     let called = async {

@@ -26,8 +26,11 @@ use crate::feed::{Event, Subscription};
 use crate::limits::{CONSOLE_BATCH, CONSOLE_BEAT, CONSOLE_CHANGES};
 use crate::protocol::direct::Fault;
 
-/// Whoever may not watch events may not watch changes either.
+/// A type of credential that cannot watch events cannot watch changes either. Each change is then checked by itself.
 const OPERATION: &str = "/berth.admin.v1.Admin/WatchEvents";
+
+/// Whether the user may know of a change.
+type IsSeen<'a> = dyn Fn(&Change) -> bool + Sync + 'a;
 
 /// Something that a page may show.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -57,11 +60,13 @@ struct Batch {
 pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) -> Response {
     let headers = request.headers().clone();
     let allowed = origin::check(&headers).and_then(|()| console.principal(&headers)).and_then(|principal| {
-        auth::check(OPERATION, Some(&principal)).map_err(|error| Fault::from(&tonic::Status::from(error)))
+        auth::check(OPERATION, Some(&principal)).map_err(|error| Fault::from(&tonic::Status::from(error)))?;
+        Ok(principal.connected(request.extensions()))
     });
-    if let Err(fault) = allowed {
-        return stranger(&fault);
-    }
+    let principal = match allowed {
+        Ok(principal) => principal,
+        Err(fault) => return stranger(&fault),
+    };
     let query = request.uri().query().unwrap_or_default().as_bytes();
     let region = parse(query).find(|(name, _)| name == "region").map(|(_, region)| region.into_owned());
     let region = match console.region(region.as_deref()) {
@@ -83,7 +88,8 @@ pub(super) async fn live(State(console): State<Arc<Console>>, request: Request) 
         while console.principal(&headers).is_ok() {
             match timeout(CONSOLE_BEAT, subscription.next()).await {
                 Ok(Ok(first)) => {
-                    let batch = Batch::collect(first, &mut subscription, region.as_ref(), revision).await;
+                    let is_seen = |change: &Change| console.may_see(&principal, region.as_ref(), change);
+                    let batch = Batch::collect(first, &mut subscription, region.as_ref(), revision, &is_seen).await;
                     revision = batch.revision;
                     yield event("changed", revision, &batch.told());
                 }
@@ -110,18 +116,19 @@ impl Batch {
         subscription: &mut Subscription,
         region: Option<&Region>,
         revision: Revision,
+        is_seen: &IsSeen<'_>,
     ) -> Self {
         let mut batch = Self { revision, ..Self::default() };
         let (mut next, end) = (Some(first), Instant::now() + CONSOLE_BATCH);
         while let Some(event) = next {
-            batch.add(event, region);
+            batch.add(event, region, is_seen);
             // Cancel-safe: an event that was not taken is the first of the next batch.
             next = timeout_at(end, subscription.next()).await.ok().and_then(Result::ok);
         }
         batch
     }
 
-    fn add(&mut self, event: Event, region: Option<&Region>) {
+    fn add(&mut self, event: Event, region: Option<&Region>, is_seen: &IsSeen<'_>) {
         match event {
             Event::Missed { revision } => {
                 self.revision = self.revision.max(revision);
@@ -129,8 +136,10 @@ impl Batch {
             }
             Event::Changed(changes) => {
                 self.revision = self.revision.max(changes.revision);
-                if changes.region.as_ref() == region {
-                    self.changes.extend(changes.changes.iter().filter_map(Touched::of));
+                if changes.region.as_ref() == region && !self.is_everything {
+                    self.changes.extend(
+                        changes.changes.iter().filter(|change| is_seen(change)).filter_map(Touched::of),
+                    );
                 }
             }
         }
@@ -191,11 +200,11 @@ mod tests {
     fn a_thing_that_changes_often_is_told_once_and_other_regions_are_not() {
         let mut batch = Batch::default();
         let alarm = |name: &str| Change::Alarm(name.to_owned());
-        batch.add(changed(1, None, vec![alarm("a"), alarm("a")]), None);
-        batch.add(changed(2, Some(Region::new("eu-west-1")), vec![alarm("b")]), None);
+        batch.add(changed(1, None, vec![alarm("a"), alarm("a")]), None, &|_| true);
+        batch.add(changed(2, Some(Region::new("eu-west-1")), vec![alarm("b")]), None, &|_| true);
         assert_eq!(batch.told(), json!({ "changes": [{ "kind": "alarm", "id": "a" }] }));
         assert_eq!(batch.revision, 2);
-        batch.add(Event::Missed { revision: 9 }, None);
+        batch.add(Event::Missed { revision: 9 }, None, &|_| true);
         assert_eq!(batch.told(), json!({ "everything": true }));
     }
 }

@@ -16,7 +16,8 @@ use subtle::ConstantTimeEq as _;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::{Console, answer, origin, refusal, text};
-use crate::api::auth::Principal;
+use crate::api::auth::{Claims, Principal};
+use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, IntoStatus as _};
 use crate::error::Unavailable;
 use crate::limits::{LOGIN_ADDRESSES, LOGIN_ATTEMPTS, LOGIN_DURATION, LOGIN_PERIOD};
@@ -139,7 +140,9 @@ impl Console {
     fn cookie_for(&self, principal: &Principal, headers: &HeaderMap) -> String {
         let duration_s = i64::try_from(LOGIN_DURATION.as_secs()).unwrap_or(i64::MAX);
         let until_unix_ms = self.clock.unix_ms().saturating_add(duration_s.saturating_mul(1_000));
-        let made = self.authenticator.issue_session(&principal.access_key_id, until_unix_ms, &self.entropy);
+        let claims =
+            Claims { parent: principal.access_key_id.to_string(), until_unix_ms, ..Claims::default() };
+        let made = self.authenticator.issue(claims, &self.entropy);
         let value = format!("{}.{}.{}", made.access_key_id, made.secret, made.token);
         self.cookie(&value, duration_s, headers)
     }
@@ -165,6 +168,10 @@ impl Console {
         let regions: Vec<&str> = names.split(", ").filter(|name| *name != "*").collect();
         serde_json::json!({
             "accessKeyId": principal.access_key_id,
+            "arn": principal.arn(view.scope()),
+            "isAdministrator": has_administrator_rights(principal, &view),
+            "isStrict": view.is_strict(),
+            "auditedRoles": view.audited_roles().len(),
             "region": view.scope().region,
             "regions": regions,
             "version": env!("CARGO_PKG_VERSION"),

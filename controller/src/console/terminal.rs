@@ -55,7 +55,7 @@ pub(super) async fn connect(
 ) -> Response {
     let allowed = origin::check(request.headers()).and_then(|()| console.principal(request.headers()));
     let principal = match allowed {
-        Ok(principal) => principal,
+        Ok(principal) => principal.connected(request.extensions()),
         Err(fault) => return stranger(&fault),
     };
     let from = request.extensions().get::<TcpConnectInfo>().cloned();
@@ -84,7 +84,7 @@ impl Console {
             Err(fault) => return tell(&mut page, &json!({ "error": fault.message })).await,
         };
         let (inputs, requests) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
-        let opener = Opener { routes: self.routes.clone(), region, principal, from };
+        let opener = Opener { routes: self.routes.clone(), region, principal, granted_by: None, from };
         let start = said.start(format!("{:032x}", self.entropy.u128()));
         let outputs = match opener.conduit(start, requests).await {
             Ok(outputs) => outputs,

@@ -18,6 +18,7 @@ use berth_proto::admin::v1::{ConduitRequest, ConduitStart};
 use berth_proto::agent::v1::conduit_target::Target;
 use berth_proto::agent::v1::{Command, ConduitTarget, Dial};
 use futures::FutureExt;
+use http::Extensions;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
@@ -37,6 +38,7 @@ use super::exec::Opener;
 use crate::api::ConduitSource;
 use crate::api::auth::grant::{Granted, GrantedCommand, GrantedPort, Sessions};
 use crate::api::auth::{Authenticator, Principal};
+use crate::api::authorization::GrantedBy;
 use crate::limits::{CONDUIT_CHUNKS_IN_FLIGHT, OPENING_CHANNELS};
 use crate::line::Line;
 use crate::region::{Chosen, Regions};
@@ -76,7 +78,7 @@ impl Channels {
     }
 
     /// What a new WebSocket is for.
-    async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, from: Option<TcpConnectInfo>) {
+    async fn begin(self: Arc<Self>, mut socket: WebSocket, session_id: String, connection: Extensions) {
         let Ok(_opening) = self.opening.try_acquire() else { return };
         let opening = tokio::time::timeout(OPENING_TIMEOUT, opening(&mut socket)).await;
         let Ok(Some(opening)) = opening else { return };
@@ -89,7 +91,7 @@ impl Channels {
         match self.parts.sessions.resume(&session_id, Line::of_socket(socket)).await {
             Ok(()) => {}
             Err(line) if granted.command.is_some() || granted.port.is_some() => {
-                self.run(line, granted, principal, from);
+                self.run(line, granted, principal.connected(&connection), connection.get().cloned());
             }
             Err(line) => self.pass_on(line, session_id),
         }
@@ -111,8 +113,8 @@ impl Channels {
         let id = granted.session_id.clone();
         let Some(held) = self.parts.sessions.hold(&id) else { return };
         let (inputs, requests) = mpsc::channel(CONDUIT_CHUNKS_IN_FLIGHT);
-        let opener =
-            Opener { routes: self.parts.routes.clone(), region: self.region(&granted), principal, from };
+        let (region, granted_by) = (self.region(&granted), granted.action.clone().map(GrantedBy));
+        let opener = Opener { routes: self.parts.routes.clone(), region, principal, granted_by, from };
         let (handshake, open) = open(granted, opener, requests);
         let (clock, entropy) = (self.parts.clock.clone(), self.parts.entropy.clone());
         let session = Session { held, handshake, inputs, clock, entropy };
@@ -171,9 +173,9 @@ pub(super) async fn connect(
     upgrade: WebSocketUpgrade,
     request: Request,
 ) -> Response {
-    let from = request.extensions().get::<TcpConnectInfo>().cloned();
+    let connection = request.into_parts().0.extensions;
     let upgrade = upgrade.max_message_size(FRAME_BYTES).max_frame_size(FRAME_BYTES);
-    upgrade.on_upgrade(move |socket| channels.begin(socket, session_id, from)).into_response()
+    upgrade.on_upgrade(move |socket| channels.begin(socket, session_id, connection)).into_response()
 }
 
 /// The first text of a client.

@@ -17,8 +17,10 @@ use super::event_stream::messages;
 use super::json::{self, Times};
 use super::schema::Schema;
 use super::target::Operation;
+use crate::api::Api;
 use crate::api::auth::Principal;
 use crate::api::auth::grant::Door;
+use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
 use crate::region::Chosen;
 
@@ -61,6 +63,17 @@ pub(crate) async fn call(
         Err(status) => Err(Fault::from(&status)),
     });
     Ok(Answer::Parts(written.boxed()))
+}
+
+/// Encodes a list of requests for the operation at `path`.
+pub(crate) fn encode(path: &str, document: &[u8]) -> Result<Vec<Vec<u8>>, Fault> {
+    let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
+    requests(document)?.iter().map(|request| Ok(json::read_value(operation.input, request)?)).collect()
+}
+
+/// What decides whether these calls are allowed.
+pub(crate) fn authorizer(api: &Api) -> Authorizer {
+    api.authorizer(crate::services::operations())
 }
 
 fn requests(document: &[u8]) -> Result<Vec<serde_json::Value>, Fault> {

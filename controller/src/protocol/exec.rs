@@ -11,6 +11,7 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
 
 use crate::api::auth::Principal;
+use crate::api::authorization::GrantedBy;
 use crate::conduit::Outputs;
 use crate::region::Chosen;
 
@@ -19,6 +20,8 @@ pub(crate) struct Opener {
     pub(crate) routes: Routes,
     pub(crate) region: Chosen,
     pub(crate) principal: Principal,
+    /// Set for a Session Manager session.
+    pub(crate) granted_by: Option<GrantedBy>,
     pub(crate) from: Option<TcpConnectInfo>,
 }
 
@@ -37,6 +40,9 @@ impl Opener {
         let mut request = tonic::Request::new(requests);
         request.extensions_mut().insert(self.principal.clone());
         request.extensions_mut().insert(self.region.clone());
+        if let Some(action) = self.granted_by.clone() {
+            request.extensions_mut().insert(action);
+        }
         if let Some(from) = self.from.clone() {
             request.extensions_mut().insert(from);
         }

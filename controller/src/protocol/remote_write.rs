@@ -67,7 +67,9 @@ impl Endpoint {
         let headers = &request.headers;
         let known = match header(headers, header::AUTHORIZATION.as_str()).strip_prefix("Basic ") {
             Some(given) => self.user(given).map(|principal| (principal, None)),
-            None => self.held(headers).map(|(signed, held)| (held.principal, Some((signed, held.secret)))),
+            None => {
+                self.held(headers).await.map(|(signed, held)| (held.principal, Some((signed, held.secret))))
+            }
         };
         let (principal, signed) = match known {
             Ok(known) => known,
@@ -76,6 +78,7 @@ impl Endpoint {
                 return Err(fault);
             }
         };
+        let principal = principal.connected(&request.extensions);
         let sent = self.room.collect(body).await?;
         let mut region = Chosen::default();
         if let Some((signed, secret)) = signed {

@@ -12,6 +12,7 @@ use crate::api::handlers::{Answer, Handlers};
 
 pub mod acme;
 pub(super) mod definition;
+mod permissions;
 pub(crate) mod read;
 
 impl Certificates for Handlers {

@@ -15,12 +15,14 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::backup;
 use crate::region::Chosen;
 
+mod access;
 mod conduit;
 pub(super) mod definition;
 mod events;
 mod keys;
 mod load;
 mod logs;
+mod permissions;
 mod reconcile;
 mod security_groups;
 mod usage;

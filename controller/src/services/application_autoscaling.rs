@@ -10,6 +10,7 @@ use tonic::Request;
 use crate::api::handlers::{Answer, Handlers};
 
 pub(super) mod definition;
+mod permissions;
 mod reconcile;
 
 impl ScalableTargets for Handlers {

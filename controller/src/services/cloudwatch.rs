@@ -21,6 +21,7 @@ use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 pub(crate) mod alarm_action;
 pub mod collect;
 pub(super) mod definition;
+mod permissions;
 mod reconcile;
 
 // === impl Handlers ===

@@ -13,6 +13,7 @@ use crate::document;
 use crate::limits::APP_SPEC_BYTES;
 
 pub(super) mod definition;
+mod permissions;
 
 impl DeploymentGroups for Handlers {
     async fn create_application(

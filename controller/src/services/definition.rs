@@ -2,6 +2,7 @@
 
 use tonic::service::Routes;
 
+use crate::api::authorization::Operations;
 use crate::api::handlers::Handlers;
 use crate::reconcile::Start;
 
@@ -15,6 +16,8 @@ pub(crate) struct Definition {
     pub(crate) is_throttled: bool,
     /// Adds its gRPC servers to the routes.
     pub(crate) routes: fn(Routes, &Handlers) -> Routes,
+    /// Declares what each of its operations needs of the caller.
+    pub(crate) permissions: fn(&mut Operations),
     /// What the leader runs for it.
     pub(crate) reconcilers: &'static [Start],
 }

@@ -7,6 +7,7 @@ use tonic::Request;
 use crate::api::handlers::{Answer, Handlers};
 
 pub(super) mod definition;
+mod permissions;
 mod render;
 mod security_group;
 mod select;

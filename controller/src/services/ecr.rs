@@ -12,6 +12,7 @@ use tonic::Request;
 use crate::api::handlers::{Answer, Handlers};
 
 pub(super) mod definition;
+mod permissions;
 
 /// For how long clients keep the answer. Source: ECR API, `GetAuthorizationToken`.
 const LASTS: std::time::Duration = std::time::Duration::from_secs(12 * 3_600);

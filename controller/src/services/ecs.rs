@@ -9,6 +9,7 @@ pub(super) mod definition;
 pub(super) mod execute_command;
 mod express_gateway_service;
 mod gateway;
+mod permissions;
 mod reconcile;
 pub(super) mod render;
 mod service;

@@ -12,6 +12,7 @@ use crate::api::handlers::{Answer, Handlers};
 
 pub(super) mod definition;
 mod listener;
+mod permissions;
 mod reconcile;
 mod rule;
 mod tag;

@@ -6,6 +6,7 @@ mod group;
 mod instance_profile;
 mod macros;
 mod managed_policy;
+mod permissions;
 mod provider;
 mod render;
 mod role;

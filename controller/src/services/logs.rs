@@ -14,6 +14,7 @@ use crate::region::Chosen;
 
 pub(super) mod definition;
 mod event;
+mod permissions;
 mod tail;
 
 impl Logs for Handlers {

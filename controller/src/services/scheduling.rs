@@ -15,6 +15,7 @@ use crate::region::Chosen;
 use crate::services::ecs::render::container_instance::{self as instance, Include};
 
 pub(super) mod definition;
+mod permissions;
 mod reconcile;
 mod render;
 

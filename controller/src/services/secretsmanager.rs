@@ -17,6 +17,7 @@ use crate::api::handlers::{Answer, Handlers, Shared};
 use crate::region::Chosen;
 
 pub(super) mod definition;
+mod permissions;
 
 const GONE: Error = Error::Vanished("the secret");
 

@@ -11,6 +11,7 @@ use crate::api::handlers::{Answer, Handlers};
 pub(super) mod definition;
 mod instance;
 mod name;
+mod permissions;
 
 impl Namespaces for Handlers {
     async fn create_http_namespace(

@@ -2,4 +2,5 @@
 
 pub(super) mod definition;
 mod parameter;
+mod permissions;
 mod session;

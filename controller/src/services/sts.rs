@@ -1,32 +1,31 @@
-//! Who the caller is, and credentials that end: the handlers.
+//! STS: the caller's identity, and temporary credentials.
 
-use berth_model::core::arn::{Scope, fnv128};
+use berth_model::access::Mode;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
-use berth_model::iam::Role;
+use berth_model::iam::policy::Context;
 use berth_model::iam::trust::{Visitor, admits};
 use berth_model::state::State;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
 use tonic::{Request, Response};
 
+use crate::api::audit::record::{CallRecord, Checked, Verdict};
 use crate::api::auth::oidc::{issuer, place};
-use crate::api::auth::session::Temporary;
-use crate::api::auth::{Assumed, Principal};
+use crate::api::auth::{Assumed, Claims, Origin, Principal};
+use crate::api::authorization::has_administrator_rights;
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Answer, Handlers, Shared};
 
 pub(super) mod definition;
+mod permissions;
+mod session;
 
 /// Source: STS API, `GetSessionToken.DurationSeconds`.
 const SECONDS: std::ops::RangeInclusive<i32> = 900..=129_600;
 const DEFAULT_SECONDS: i32 = 43_200;
-/// Of a role. Source: STS API, `AssumeRole.DurationSeconds`.
-const LEAST_ROLE_SECONDS: i32 = 900;
-const MOST_ROLE_SECONDS: i32 = 43_200;
-const DEFAULT_ROLE_SECONDS: i32 = 3_600;
-/// Characters of a session's name. Source: STS API, `AssumeRole.RoleSessionName`.
-const SESSION_NAME: std::ops::RangeInclusive<usize> = 2..=64;
+
+const WEB_IDENTITY: &str = "sts:AssumeRoleWithWebIdentity";
 
 impl SecurityTokens for Handlers {
     async fn get_caller_identity(
@@ -35,10 +34,13 @@ impl SecurityTokens for Handlers {
     ) -> Answer<pb::GetCallerIdentityResponse> {
         let principal = caller(&request)?;
         let view = self.shared().parts.consensus.view();
+        let key = view.access_key(&principal.access_key_id).filter(|_| principal.user.is_some());
+        let user = key.and_then(|key| view.user(key.user.as_deref()?));
         Ok(Response::new(pb::GetCallerIdentityResponse {
-            user_id: Some(match &principal.task {
-                Some(task) => format!("{}:{}", principal.access_key_id, task.task_id),
-                None => principal.access_key_id.to_string(),
+            user_id: Some(match (&principal.task, user) {
+                (Some(task), _) => format!("{}:{}", principal.access_key_id, task.task_id),
+                (None, Some(user)) => user.header.id.clone(),
+                (None, None) => principal.access_key_id.to_string(),
             }),
             account: Some(view.scope().account.clone()),
             arn: Some(principal.arn(view.scope())),
@@ -50,7 +52,8 @@ impl SecurityTokens for Handlers {
         request: Request<pb::GetSessionTokenRequest>,
     ) -> Answer<pb::GetSessionTokenResponse> {
         let principal = caller(&request)?;
-        if principal.is_vouched_for() {
+        // The new session would be one of the key behind the role, which may have more rights.
+        if principal.role_session().is_some() {
             return Err(denied("Cannot call GetSessionToken with session credentials").into());
         }
         let seconds = request.into_inner().duration_seconds.unwrap_or(DEFAULT_SECONDS);
@@ -60,13 +63,10 @@ impl SecurityTokens for Handlers {
             return Err(Error::from(ApiError::invalid(text)).into());
         }
         let shared = self.shared();
-        let until_unix_ms = shared.parts.clock.unix_ms() + i64::from(seconds) * 1_000;
-        let made = shared.authenticator.issue_session(
-            &principal.access_key_id,
-            until_unix_ms,
-            &shared.parts.entropy,
-        );
-        let credentials = Some(credentials(made, until_unix_ms));
+        let wanted_unix_ms = shared.parts.clock.unix_ms() + i64::from(seconds) * 1_000;
+        let own_unix_ms = principal.temporary.as_ref().map_or(i64::MAX, |claims| claims.until_unix_ms);
+        let (parent, until_unix_ms) = (principal.access_key_id.to_string(), wanted_unix_ms.min(own_unix_ms));
+        let credentials = Some(shared.credentials(Claims { parent, until_unix_ms, ..Claims::default() }));
         Ok(Response::new(pb::GetSessionTokenResponse { credentials }))
     }
 
@@ -75,28 +75,28 @@ impl SecurityTokens for Handlers {
         let request = request.into_inner();
         let shared = self.shared();
         let view = shared.linearized_view(None).await?;
-        no_policies(request.policy.as_ref(), &request.policy_arns)?;
         if request.token_code.is_some() {
             let text =
                 "MultiFactorAuthentication failed, unable to validate MFA code: no devices are known here.";
             return Err(denied(text).into());
         }
-        // A role that nobody keeps can be assumed like one that is: task definitions name such, too.
-        let name = role_name(request.role_arn(), view.scope())?;
-        let kept = role_of(request.role_arn(), &view);
-        let most = if principal.session.is_some() { DEFAULT_ROLE_SECONDS } else { most_seconds(kept) };
-        let asked = Asked {
-            role: name,
-            kept,
-            session: request.role_session_name(),
-            seconds: request.duration_seconds,
-        };
-        let parent = (!principal.is_vouched_for()).then_some(&*principal.access_key_id);
-        if parent.is_none() && kept.is_none() {
+        let mut assumed = session::new(request.role_arn(), request.role_session_name(), &view)?;
+        session::limit(&mut assumed, request.policy.as_deref(), &request.policy_arns, &view)?;
+        session::tag(&mut assumed, &request, principal.assumed())?;
+        assumed.is_restricted |= !has_administrator_rights(&principal, &view);
+        // The new session ends with whatever the caller's credential ends with.
+        let base = principal
+            .temporary
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| Claims { parent: principal.access_key_id.to_string(), ..Claims::default() });
+        if base.parent.is_empty() && assumed.role_id.is_none() {
             return Err(denied("A web identity session can only assume an existing role.").into());
         }
-        let (credentials, assumed_role_user) = shared.assume(parent, &asked, most, view.scope())?;
-        let source_identity = request.source_identity;
+        let is_chained = principal.role_session().is_some();
+        let seconds = session::seconds(request.duration_seconds, &assumed, is_chained, &view)?;
+        let source_identity = assumed.source_identity.clone();
+        let (credentials, assumed_role_user) = shared.assume(base, assumed, seconds, &view);
         Ok(Response::new(pb::AssumeRoleResponse { credentials, assumed_role_user, source_identity }))
     }
 
@@ -104,11 +104,12 @@ impl SecurityTokens for Handlers {
         &self,
         request: Request<pb::AssumeRoleWithWebIdentityRequest>,
     ) -> Answer<pb::AssumeRoleWithWebIdentityResponse> {
+        let record = request.extensions().get::<CallRecord>().cloned();
+        let origin = Origin::of(request.extensions());
         let request = request.into_inner();
         let shared = self.shared();
-        // What strangers ask costs the others nothing: this controller's own state will do.
+        // An unauthenticated caller costs the other controllers nothing until its token is verified.
         let view = shared.parts.consensus.view();
-        no_policies(request.policy.as_ref(), &request.policy_arns)?;
         let (token, invalid) = (request.web_identity_token(), Exception::InvalidIdentityToken);
         let issuer = issuer(token).ok_or_else(|| {
             Error::from(ApiError::new(invalid, "The ID Token provided is not a valid JWT."))
@@ -123,18 +124,20 @@ impl SecurityTokens for Handlers {
         let (subject, audience) = (first("sub"), first("aud"));
         let arn = view.scope().identity_provider(&provider.place);
         let visitor = Visitor { provider: &arn, place: &provider.place, claims };
-        let mut context = berth_model::iam::policy::Context::default();
+        let mut context = Context::default();
         context.set_time(shared.now());
-        let role = role_of(request.role_arn(), &view).filter(|role| admits(&role.trust, &visitor, context));
-        let role = role.ok_or_else(|| denied("Not authorized to perform sts:AssumeRoleWithWebIdentity"))?;
-        let asked = Asked {
-            role: &role.name,
-            kept: Some(role),
-            session: request.role_session_name(),
-            seconds: request.duration_seconds,
-        };
-        let (credentials, assumed_role_user) =
-            shared.assume(None, &asked, most_seconds(Some(role)), view.scope())?;
+        context.set("sts:RoleSessionName", request.role_session_name());
+        context.set("aws:SecureTransport", origin.is_secure.to_string());
+        context.set_all("aws:SourceIp", origin.ip.map(|ip| ip.to_canonical().to_string()));
+        let current = shared.linearized_view(None).await?;
+        let role =
+            current.role_by_arn(request.role_arn()).filter(|role| admits(&role.trust, &visitor, context));
+        let role = role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}")))?;
+        check_web_role(&role.name, request.role_arn(), &current, record.as_ref())?;
+        let mut assumed = session::new(request.role_arn(), request.role_session_name(), &current)?;
+        session::limit(&mut assumed, request.policy.as_deref(), &request.policy_arns, &current)?;
+        let seconds = session::seconds(request.duration_seconds, &assumed, false, &current)?;
+        let (credentials, assumed_role_user) = shared.assume(Claims::default(), assumed, seconds, &current);
         let provider = Some(arn);
         Ok(Response::new(pb::AssumeRoleWithWebIdentityResponse {
             credentials,
@@ -146,105 +149,55 @@ impl SecurityTokens for Handlers {
     }
 }
 
-/// A session of a role.
-struct Asked<'a> {
-    role: &'a str,
-    /// If it is known here.
-    kept: Option<&'a Role>,
-    session: &'a str,
-    seconds: Option<i32>,
+/// A role without a policy has an administrator's rights, so a web identity gets it only in audit mode.
+fn check_web_role(name: &str, arn: &str, view: &State, record: Option<&CallRecord>) -> Result<(), Error> {
+    if view.enforced_mode(name) == Mode::Enforced {
+        return Ok(());
+    }
+    let reason = "because the role has no policy, and only an administrator may assume such a role";
+    let verdict = if view.role_mode(name) == Mode::Audit { Verdict::WouldDeny } else { Verdict::Denied };
+    if let Some(record) = record {
+        let (action, resource) = (WEB_IDENTITY.to_owned(), arn.to_owned());
+        record.note_for(name, Checked { action, resource, verdict, reason: reason.to_owned() });
+    }
+    if verdict == Verdict::Denied {
+        return Err(denied(&format!(
+            "Not authorized to perform {WEB_IDENTITY} {reason}. Attach a policy to it."
+        )));
+    }
+    Ok(())
 }
 
 // === impl Shared ===
 
 impl Shared {
-    /// Credentials of a session, and who their holder is.
+    /// Credentials of a role session, and who their holder is.
     fn assume(
         &self,
-        parent: Option<&str>,
-        asked: &Asked<'_>,
-        most: i32,
-        scope: &Scope,
-    ) -> Result<(Option<pb::Credentials>, Option<pb::AssumedRoleUser>), Error> {
-        let session = asked.session;
-        let is_allowed = |char: char| char.is_ascii_alphanumeric() || "_=,.@-".contains(char);
-        if !SESSION_NAME.contains(&session.len()) || !session.chars().all(is_allowed) {
-            let (least, most) = (SESSION_NAME.start(), SESSION_NAME.end());
-            let text = format!(
-                "Value '{session}' at 'roleSessionName' failed to satisfy constraint: {least} to {most} letters, digits and _=,.@-"
-            );
-            return Err(ApiError::invalid(text).into());
-        }
-        let seconds = asked.seconds.unwrap_or(DEFAULT_ROLE_SECONDS);
-        if seconds > most {
-            let text = "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.";
-            return Err(ApiError::invalid(text).into());
-        }
-        if seconds < LEAST_ROLE_SECONDS {
-            let text = format!("DurationSeconds is {seconds}; it must be at least {LEAST_ROLE_SECONDS}.");
-            return Err(ApiError::invalid(text).into());
-        }
-        let id = asked.kept.map_or_else(|| id_of(asked.role), |role| role.id.clone());
-        let assumed = Assumed {
-            role: asked.role.to_owned(),
-            role_id: asked.kept.map(|role| role.id.clone()),
-            session: session.to_owned(),
-        };
+        base: Claims,
+        assumed: Assumed,
+        seconds: i32,
+        view: &State,
+    ) -> (Option<pb::Credentials>, Option<pb::AssumedRoleUser>) {
+        let user = session::user(&assumed, view.scope());
         let until_unix_ms = self.parts.clock.unix_ms() + i64::from(seconds) * 1_000;
-        let made = self.authenticator.issue_role_session(parent, assumed, until_unix_ms, &self.parts.entropy);
-        let (partition, account, role) = (&scope.partition, &scope.account, asked.role);
-        let user = pb::AssumedRoleUser {
-            assumed_role_id: Some(format!("{id}:{session}")),
-            arn: Some(format!("arn:{partition}:sts::{account}:assumed-role/{role}/{session}")),
-        };
-        Ok((Some(credentials(made, until_unix_ms)), Some(user)))
+        (Some(self.credentials(Claims { assumed: Some(assumed), until_unix_ms, ..base })), Some(user))
     }
-}
 
-fn credentials(made: Temporary, until_unix_ms: i64) -> pb::Credentials {
-    pb::Credentials {
-        access_key_id: Some(made.access_key_id),
-        secret_access_key: Some(made.secret),
-        session_token: Some(made.token),
-        expiration: Some(Timestamp::from_unix_ms(until_unix_ms).to_message()),
+    fn credentials(&self, claims: Claims) -> pb::Credentials {
+        let expiration = Some(Timestamp::from_unix_ms(claims.until_unix_ms).to_message());
+        let made = self.authenticator.issue(claims, &self.parts.entropy);
+        pb::Credentials {
+            access_key_id: Some(made.access_key_id),
+            secret_access_key: Some(made.secret),
+            session_token: Some(made.token),
+            expiration,
+        }
     }
-}
-
-/// What a session may do is what its holder may: it cannot be less.
-fn no_policies(policy: Option<&String>, arns: &[pb::PolicyDescriptor]) -> Result<(), Error> {
-    if policy.is_none() && arns.is_empty() {
-        return Ok(());
-    }
-    let text =
-        "Policy and PolicyArns: what a session may do is enforced nowhere here, so it cannot be bounded.";
-    Err(ApiError::new(Exception::UnsupportedFeature, text).into())
 }
 
 fn denied(text: &str) -> Error {
     ApiError::new(Exception::AccessDenied, text).into()
-}
-
-/// The name of the role that an ARN of this account is of.
-fn role_name<'a>(arn: &'a str, scope: &Scope) -> Result<&'a str, Error> {
-    let here = scope.role("/", "");
-    let name = arn.strip_prefix(here.as_str()).and_then(|path| path.rsplit('/').next());
-    name.filter(|name| !name.is_empty()).ok_or_else(|| {
-        ApiError::invalid(format!("{arn} is invalid: a role of this account is {here}NAME")).into()
-    })
-}
-
-/// The role of an ARN, if it is kept.
-fn role_of<'a>(arn: &str, view: &'a State) -> Option<&'a Role> {
-    view.roles().find(|role| view.scope().role(&role.path, &role.name) == arn)
-}
-
-fn most_seconds(role: Option<&Role>) -> i32 {
-    role.and_then(|role| i32::try_from(role.max_session_s).ok()).unwrap_or(MOST_ROLE_SECONDS)
-}
-
-/// The id of a role that nobody keeps: always the same.
-fn id_of(role: &str) -> String {
-    format!("AROA{}", &format!("{:032X}", fnv128(role.as_bytes()))[..17])
 }
 
 fn caller<T>(request: &Request<T>) -> Result<Principal, Error> {

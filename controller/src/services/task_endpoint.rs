@@ -17,7 +17,10 @@ use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::task_protections_server::TaskProtections;
 use tonic::{Request, Response, Status};
 
-use crate::api::auth::TaskRole;
+use crate::api::audit::record::CallRecord;
+use crate::api::auth::{Claims, TaskRole};
+use crate::api::authorization::Workload;
+use crate::api::authorization::execution::ExecutionRole;
 use crate::api::error::{Error, IntoStatus};
 use crate::api::handlers::{Answer, Handlers};
 use crate::region::Chosen;
@@ -58,7 +61,8 @@ impl TaskEndpoints for Handlers {
             region: caller.region.as_ref().map(ToString::to_string),
             cluster: task.cluster.to_string(),
         };
-        let made = shared.authenticator.issue_task_session(role, until.unix_ms(), &shared.parts.entropy);
+        let claims = Claims { task: Some(role), until_unix_ms: until.unix_ms(), ..Claims::default() };
+        let made = shared.authenticator.issue(claims, &shared.parts.entropy);
         Ok(Response::new(pb::GetTaskCredentialsResponse {
             role_arn,
             access_key_id: made.access_key_id,
@@ -116,10 +120,16 @@ impl TaskEndpoints for Handlers {
         request: Request<pb::GetContainerSecretsRequest>,
     ) -> Answer<pb::GetContainerSecretsResponse> {
         let caller = Caller::of(&request);
+        let record = request.extensions().get::<CallRecord>().cloned();
         let request = request.into_inner();
         let asked = (&*request.container_instance_id, &*request.task_id);
         let (view, task, definition) = self.task(&caller, asked).await?;
-        let places = Places { home: view, deployment: self.shared().linearized_view(None).await? };
+        let deployment = self.shared().linearized_view(None).await?;
+        let workload = Workload { definition: &definition.definition, overrides: task.overrides.as_deref() };
+        let role = workload.execution_role().map(|role| {
+            ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
+        });
+        let places = Places { home: &view, deployment: &deployment, role };
         let found = self.shared().container_secrets(&request.container, (&task, &definition), &places)?;
         Ok(Response::new(found))
     }

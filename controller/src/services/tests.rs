@@ -16,6 +16,7 @@ mod identity;
 mod layers;
 mod log;
 mod observed;
+mod permissions;
 mod protection;
 mod scheduler;
 mod service;

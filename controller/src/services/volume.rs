@@ -24,6 +24,7 @@ use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 mod access;
 pub(super) mod definition;
 mod operation;
+mod permissions;
 mod render;
 mod worker;
 

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use berth_proto::admin::v1 as admin;
+use berth_proto::admin::v1::access_client::AccessClient;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::autoscaling::v1 as autoscaling;
 use berth_proto::autoscaling::v1::scalable_targets_client::ScalableTargetsClient;
@@ -202,6 +203,11 @@ operations! { ecs, ContainerInstancesClient:
     DeleteAttributesRequest => DeleteAttributesResponse by delete_attributes, safe;
 }
 
+operations! { admin, AccessClient:
+    DescribeAccessModeRequest => AccessMode by describe_access_mode, safe;
+    UpdateAccessModeRequest => AccessMode by update_access_mode, safe;
+}
+
 operations! { admin, AdminClient:
     ListControllersRequest => ListControllersResponse by list_controllers, safe;
     RemoveControllerRequest => RemoveControllerResponse by remove_controller, safe;
@@ -394,6 +400,7 @@ described! { "berth.secretsmanager.v1", secretsmanager:
 }
 
 described! { "berth.admin.v1", admin:
+    DescribeAccessModeRequest, UpdateAccessModeRequest, AccessMode,
     DescribeNamesRequest, DescribeNamesResponse, DescribeLoadRequest, DescribeLoadResponse,
     ListControllersRequest, ListControllersResponse, RemoveControllerRequest, RemoveControllerResponse,
     ListReconcilersRequest, ListReconcilersResponse, RollBackServiceRequest, RollBackServiceResponse,

@@ -47,6 +47,10 @@ impl Console {
         let Some((id, secret)) = &connection.access_key else {
             return Err(Failure::usage("the profile has no access key to log in with"));
         };
+        if connection.session_token.is_some() {
+            return Err(Failure::usage("the console does not support temporary credentials")
+                .hint("use an access key"));
+        }
         let url = match &self.url {
             Some(url) => url.trim_end_matches('/').to_owned(),
             None => {

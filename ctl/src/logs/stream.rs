@@ -152,6 +152,7 @@ mod tests {
             endpoints: vec!["127.0.0.1:1".to_owned()],
             ca_pem: None,
             access_key: None,
+            session_token: None,
             cluster: "default".to_owned(),
             region: None,
         };

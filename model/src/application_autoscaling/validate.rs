@@ -229,7 +229,7 @@ fn tags(given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Ap
 }
 
 /// The service that a request names, whether or not it is there.
-fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<ServiceKey, ApiError> {
+pub fn service_key((namespace, resource, dimension): Reference<'_>) -> Result<ServiceKey, ApiError> {
     let only = |name: &str, given: Option<&str>, own: &str| match given {
         Some(given) if given == own => Ok(()),
         given => Err(invalid(format!("{name} must be {own}, is {:?}.", given.unwrap_or_default()))),

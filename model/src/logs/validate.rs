@@ -42,7 +42,7 @@ pub fn find<'a>(
 }
 
 /// The name in an ARN of this region and account, or the text itself.
-fn name_of<'a>(text: &'a str, view: &State) -> Result<&'a str, ApiError> {
+pub fn name_of<'a>(text: &'a str, view: &State) -> Result<&'a str, ApiError> {
     if !text.starts_with("arn:") {
         return Ok(text);
     }

@@ -110,6 +110,7 @@ impl State {
             newest: _,
             cluster_id: _,
             level: _,
+            access: _,
             restored_at: _,
             scope: _,
             keys: _,

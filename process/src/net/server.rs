@@ -26,6 +26,10 @@ use super::{BoxedIo, CONNECTION_WINDOW_BYTES, Listen, STREAM_WINDOW_BYTES};
 use crate::shutdown::{OnError, Shutdown};
 use crate::tls;
 
+/// In the extensions of every request that arrived over TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct Encrypted;
+
 /// Why a server could not serve.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -181,8 +185,12 @@ impl Server {
 
     async fn calls(&self, io: BoxedIo, peer: SocketAddr) -> Result<(), hyper::Error> {
         let addresses = TcpConnectInfo { local_addr: Some(self.local_addr), remote_addr: Some(peer) };
+        let is_encrypted = self.tls.is_some();
         let service = self.routes.clone().map_request(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(addresses.clone());
+            if is_encrypted {
+                request.extensions_mut().insert(Encrypted);
+            }
             request
         });
         let (io, service) = (TokioIo::new(io), TowerToHyperService::new(service));

@@ -26,6 +26,7 @@ pub struct Signer {
     clock: Clock,
     region: Option<MetadataValue<Ascii>>,
     proof: Option<MetadataValue<Ascii>>,
+    session: Option<MetadataValue<Ascii>>,
     current: Arc<Mutex<Option<Signed>>>,
 }
 
@@ -40,7 +41,15 @@ impl Signer {
     /// Signs as `access_key_id` with its secret.
     pub fn new(access_key_id: impl Into<String>, secret: impl Into<String>, clock: Clock) -> Self {
         let (access_key_id, secret) = (access_key_id.into(), secret.into());
-        Self { access_key_id, secret, clock, region: None, proof: None, current: Arc::default() }
+        Self {
+            access_key_id,
+            secret,
+            clock,
+            region: None,
+            proof: None,
+            session: None,
+            current: Arc::default(),
+        }
     }
 
     /// The same for requests in a region. A name that cannot be one is one that nobody serves.
@@ -54,6 +63,17 @@ impl Signer {
     #[must_use]
     pub fn with_proof(self, proof: &Proof) -> Self {
         Self { proof: Some(proof.header()), ..self }
+    }
+
+    /// The same for temporary credentials. A text that cannot be a session token is one that no controller accepts.
+    #[must_use]
+    pub fn with_session_token(self, token: Option<&str>) -> Self {
+        let session = token.map(|token| {
+            let mut value = token.parse().unwrap_or_else(|_| MetadataValue::from_static("?"));
+            value.set_sensitive(true);
+            value
+        });
+        Self { session, ..self }
     }
 
     fn header(&self) -> MetadataValue<Ascii> {
@@ -81,6 +101,9 @@ impl Signer {
 impl Interceptor for Signer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert(METADATA, self.header());
+        if let Some(session) = &self.session {
+            request.metadata_mut().insert(super::SESSION_METADATA, session.clone());
+        }
         if let Some(region) = &self.region {
             request.metadata_mut().insert(region::METADATA, region.clone());
         }

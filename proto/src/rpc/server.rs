@@ -1,10 +1,11 @@
 //! The side of a service that answers.
 
+use std::any::Any;
 use std::convert::Infallible;
 use std::marker::PhantomData;
 
 use tonic::body::Body;
-use tonic::codec::Codec;
+use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic::codegen::{BoxFuture, Bytes, Context, Future, InterceptedService, Pin, Poll, Service, http};
 use tonic::server::{Grpc, NamedService};
 use tonic::service::Interceptor;
@@ -50,6 +51,24 @@ pub trait Check: Sync {
     fn check(&self, message: &[u8]) -> Result<(), Status>;
 }
 
+/// Authorises a request after it is decoded and before its handler sees it. Middleware puts an `Arc<dyn Authorize>` into
+/// the request's extensions. Of a stream of requests, it gets the first.
+pub trait Authorize: Send + Sync {
+    /// Returns the status with which the request is rejected, if any.
+    fn authorize(&self, request: Decoded<'_>) -> Result<(), Status>;
+}
+
+/// A request, as [`Authorize`] gets it.
+#[derive(Clone, Copy, Debug)]
+pub struct Decoded<'a> {
+    /// The message.
+    pub message: &'a dyn Any,
+    /// The same, encoded.
+    pub encoded: &'a Bytes,
+    /// Whether the call has a stream in either direction.
+    pub is_stream: bool,
+}
+
 /// A call that waits for its answer.
 #[derive(Debug)]
 pub struct Call {
@@ -72,6 +91,13 @@ struct Written<'a, A>(Reply<'a, A>);
 /// Leaves the request encoded for [`open`], and encodes responses of type `M`.
 struct Unopened<M>(PhantomData<M>);
 
+/// Decodes a stream of requests of type `Q` and has the first authorised. Encodes responses of type `M`.
+struct Guarded<M, Q> {
+    /// Until a message has passed it.
+    guard: Option<Arc<dyn Authorize>>,
+    types: PhantomData<(M, Q)>,
+}
+
 /// A method that is called once.
 struct Once<F>(Option<F>);
 
@@ -80,10 +106,17 @@ const ONE: &str = "a call has one request";
 
 /// Reads the message of a request.
 pub(crate) fn open<Q: Portable>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    open_call(request, false)
+}
+
+fn open_call<Q: Portable>(request: Request<Bytes>, is_stream: bool) -> Result<Request<Q>, Status> {
     if let Some(check) = request.extensions().get::<&'static dyn Check>() {
         check.check(request.get_ref())?;
     }
-    let message = read(request.get_ref())?;
+    let message: Q = read(request.get_ref())?;
+    if let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>() {
+        guard.authorize(Decoded { message: &message, encoded: request.get_ref(), is_stream })?;
+    }
     Ok(request.map(|_| message))
 }
 
@@ -168,7 +201,7 @@ impl Call {
     {
         let mut grpc = self.grpc(Unopened::<M>(PhantomData));
         let method = move |request: Request<Bytes>| {
-            let responding = open(request).map(method);
+            let responding = open_call(request, true).map(method);
             async move { responding?.await }
         };
         Box::pin(async move { Ok(grpc.server_streaming(Once(Some(method)), self.request).await) })
@@ -182,7 +215,7 @@ impl Call {
         R: Future<Output = Result<Response<A>, Status>> + Send + 'static,
         F: FnOnce(Request<Streaming<Q>>) -> R + Send + 'static,
     {
-        let mut grpc = self.grpc(Typed::<A, Q>::new());
+        let mut grpc = self.grpc(self.guarded::<A, Q>());
         Box::pin(async move { Ok(grpc.client_streaming(Once(Some(method)), self.request).await) })
     }
 
@@ -195,8 +228,12 @@ impl Call {
         R: Future<Output = Result<Response<A>, Status>> + Send + 'static,
         F: FnOnce(Request<Streaming<Q>>) -> R + Send + 'static,
     {
-        let mut grpc = self.grpc(Typed::<M, Q>::new());
+        let mut grpc = self.grpc(self.guarded::<M, Q>());
         Box::pin(async move { Ok(grpc.streaming(Once(Some(method)), self.request).await) })
+    }
+
+    fn guarded<M, Q>(&self) -> Guarded<M, Q> {
+        Guarded { guard: self.request.extensions().get().cloned(), types: PhantomData }
     }
 
     fn grpc<C: Codec>(&self, codec: C) -> Grpc<C> {
@@ -218,6 +255,38 @@ impl<M: Portable> Codec for Unopened<M> {
 
     fn decoder(&mut self) -> Whole {
         Whole
+    }
+}
+
+// === impl Guarded ===
+
+impl<M: Portable, Q: Portable> Codec for Guarded<M, Q> {
+    type Encode = M;
+    type Decode = Q;
+    type Encoder = Typed<M, ()>;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        Typed::new()
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self { guard: self.guard.clone(), types: PhantomData }
+    }
+}
+
+impl<M, Q: Portable> Decoder for Guarded<M, Q> {
+    type Item = Q;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Q>, Status> {
+        let encoded = Whole.decode(buffer)?.unwrap_or_default();
+        let message: Q = read(&encoded)?;
+        if let Some(guard) = &self.guard {
+            guard.authorize(Decoded { message: &message, encoded: &encoded, is_stream: true })?;
+        }
+        self.guard = None;
+        Ok(Some(message))
     }
 }
 

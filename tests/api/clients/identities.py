@@ -40,10 +40,10 @@ keys = session["Credentials"]
 assert session["AssumedRoleUser"]["AssumedRoleId"] == f"{role['RoleId']}:ci", session
 inside = boto3.session.Session(keys["AccessKeyId"], keys["SecretAccessKey"], keys["SessionToken"])
 assert inside.client("sts").get_caller_identity()["Arn"].endswith(":assumed-role/app/ci")
-assert inside.client("ecs").list_clusters()["clusterArns"] is not None
+refused("AccessDeniedException", inside.client("ecs").list_clusters)
 refused("ValidationError", sts.assume_role, RoleArn=role["Arn"], RoleSessionName="ci", DurationSeconds=7201)
 refused("ValidationError", sts.assume_role, RoleArn="arn:aws:iam::999999999999:role/app", RoleSessionName="ci")
-refused("UnsupportedFeature", sts.assume_role, RoleArn=role["Arn"], RoleSessionName="ci", Policy="{}")
+refused("MalformedPolicyDocument", sts.assume_role, RoleArn=role["Arn"], RoleSessionName="ci", Policy="{}")
 # Task definitions name roles that nobody keeps, and so may others.
 assert sts.assume_role(RoleArn=role["Arn"].replace("service/app", "other"), RoleSessionName="ci")
 

@@ -1,18 +1,19 @@
 //! Sessions that were granted: a token that says who may run what, for whoever takes it on the data channel. Sealed under the
-//! key that all controllers share, so any of them can take it; it ends with the access key that it was made for.
+//! key that all controllers share, so any of them can take it; it ends with the credential that it was made for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use berth_model::core::time::Timestamp;
 use berth_process::entropy::Entropy;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Authenticator, Principal};
+use super::{Authenticator, Claims, Principal};
 use crate::line::Line;
 
 /// What a token is sealed for: it opens nothing else.
@@ -25,6 +26,9 @@ pub(crate) struct Granted {
     pub(crate) session_id: String,
     /// The access key of whoever asked.
     pub(crate) access_key_id: String,
+    /// Its session, if it had temporary credentials.
+    #[serde(default)]
+    pub(crate) session: Option<Claims>,
     /// Where, if that is not the deployment's own region.
     pub(crate) region: Option<String>,
     /// What may be run; neither this nor a port for a token that only leads back to a session.
@@ -32,6 +36,9 @@ pub(crate) struct Granted {
     /// What may be connected to.
     #[serde(default)]
     pub(crate) port: Option<GrantedPort>,
+    /// The action that was allowed. The session lasts for as long as it is.
+    #[serde(default)]
+    pub(crate) action: Option<String>,
     /// When it ends.
     pub(crate) until_unix_ms: i64,
 }
@@ -82,6 +89,58 @@ pub(crate) struct Held {
     pub(crate) returns: mpsc::Receiver<Line>,
 }
 
+// === impl Granted ===
+
+impl Granted {
+    /// A grant to a principal that only leads back to a session.
+    pub(crate) fn to(principal: &Principal, session_id: String, until_unix_ms: i64) -> Self {
+        Self {
+            session_id,
+            access_key_id: principal.access_key_id.to_string(),
+            session: principal.temporary.as_deref().cloned(),
+            region: None,
+            command: None,
+            port: None,
+            action: None,
+            until_unix_ms,
+        }
+    }
+}
+
+/// What the ids of ECS's sessions begin with.
+const SESSION_PREFIX: &str = "ecs-execute-command-";
+
+/// Letters and digits of a session id that are random. The rest, 12 more, are a digest of those and the owner's ARN.
+const RANDOM_DIGITS: usize = 13;
+const OWNER_DIGITS: usize = 12;
+
+/// A new session id that shows who owns it.
+pub(crate) fn session_id(owner: &str, entropy: &Entropy) -> String {
+    with_owner(&format!("{SESSION_PREFIX}{}", base36(entropy.u128(), RANDOM_DIGITS)), owner)
+}
+
+/// Whether the principal with this ARN started the session.
+pub(crate) fn is_owner(owner: &str, session_id: &str) -> bool {
+    session_id
+        .get(..SESSION_PREFIX.len() + RANDOM_DIGITS)
+        .is_some_and(|start| with_owner(start, owner) == session_id)
+}
+
+fn with_owner(start: &str, owner: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, format!("{start} {owner}").as_bytes());
+    let number = digest.as_ref().iter().take(16).fold(0, |number, byte| number << 8 | u128::from(*byte));
+    format!("{start}{}", base36(number, OWNER_DIGITS))
+}
+
+fn base36(mut number: u128, digits: usize) -> String {
+    let digit = |_| {
+        let digit = u32::try_from(number % 36).unwrap_or(0);
+        number /= 36;
+        char::from_digit(digit, 36).unwrap_or('0')
+    };
+    (0..digits).map(digit).collect()
+}
+
 // === impl Authenticator ===
 
 impl Authenticator {
@@ -98,8 +157,13 @@ impl Authenticator {
         if now_unix_ms >= granted.until_unix_ms {
             return None;
         }
-        let (_, role) = self.secret(&granted.access_key_id).ok()?;
-        let principal = Principal::of_key(granted.access_key_id.clone(), role);
+        let principal = match granted.session.clone() {
+            Some(claims) => {
+                let now = Timestamp::from_unix_ms(now_unix_ms);
+                Principal::of_claims(Arc::new(claims), &self.consensus.view(), now).ok()?
+            }
+            None => self.credentials(&granted.access_key_id, None, now_unix_ms).ok()?.principal,
+        };
         Some((granted, principal))
     }
 }

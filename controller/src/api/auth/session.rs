@@ -3,6 +3,8 @@
 //! Nothing is stored of them. The token holds the secret and the end, sealed under the key that all controllers share,
 //! so any controller can check any of them; an end to the key they were made with is an end to them all.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_process::entropy::Entropy;
@@ -20,63 +22,74 @@ pub(crate) struct Temporary {
     pub(crate) token: String,
 }
 
-/// Whom credentials act for.
-pub(super) enum Holder<'a> {
-    /// Whoever holds an access key.
-    Key(&'a str),
-    /// The same in a role, or, with no key, somebody for whom others vouch.
-    Role(&'a str, Assumed),
-    /// A task.
-    Task(TaskRole),
-}
-
 /// A role that somebody assumed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assumed {
     /// Its name.
     pub(crate) role: String,
-    /// Its id, if it has to be there still.
+    /// Its id, if it is in IAM. The session ends when that role is deleted.
     pub(crate) role_id: Option<String>,
     /// The name that its holder gave the session.
     pub(crate) session: String,
+    /// Whether the session has only what policies allow, even if the role has none or is in audit mode.
+    #[serde(default)]
+    pub(crate) is_restricted: bool,
+    /// The inline session policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<String>,
+    /// The managed session policies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) policy_arns: Vec<String>,
+    /// Session tags, which override the role's.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) tags: BTreeMap<String, String>,
+    /// The keys of the tags that a chained session inherits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) transitive_tag_keys: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source_identity: Option<String>,
+}
+
+/// Whom temporary credentials act for, and until when. Tokens of earlier versions must stay readable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Claims {
+    /// The key that they end with. Empty for a task or a web identity.
+    pub(crate) parent: String,
+    /// The task that they end with. They act for it unless a role is assumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) task: Option<TaskRole>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) assumed: Option<Assumed>,
+    pub(crate) until_unix_ms: i64,
 }
 
 /// What a token says.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Opened {
-    /// The key that it acts for; empty when it acts for a task, or for somebody for whom others vouch.
-    pub(super) parent: String,
-    /// The task that it acts for.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) task: Option<TaskRole>,
-    /// The role that it is in.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) assumed: Option<Assumed>,
+    #[serde(flatten)]
+    pub(super) claims: Claims,
     /// What requests are signed with.
     pub(super) secret: String,
-    /// When it ends.
-    pub(super) until_unix_ms: i64,
+}
+
+// === impl Assumed ===
+
+impl Assumed {
+    /// Whether the session has session policies.
+    pub(crate) fn has_policies(&self) -> bool {
+        self.policy.is_some() || !self.policy_arns.is_empty()
+    }
 }
 
 /// Of a key that is good for as long as it exists, ids begin with `BK`; of one that ends, with this.
 const PREFIX: &str = "BKT";
 
 /// New credentials.
-pub(super) fn issue(
-    key: &SealingKey,
-    holder: Holder<'_>,
-    until_unix_ms: i64,
-    entropy: &Entropy,
-) -> Temporary {
+pub(super) fn issue(key: &SealingKey, claims: Claims, entropy: &Entropy) -> Temporary {
     let access_key_id = format!("{PREFIX}{:016X}", entropy.u128() >> 64);
     let mut secret = [0; 30];
     entropy.fill(&mut secret);
-    let (parent, task, assumed) = match holder {
-        Holder::Key(id) => (id.to_owned(), None, None),
-        Holder::Role(id, assumed) => (id.to_owned(), None, Some(assumed)),
-        Holder::Task(task) => (String::new(), Some(task), None),
-    };
-    let opened = Opened { parent, task, assumed, secret: URL_SAFE_NO_PAD.encode(secret), until_unix_ms };
+    let opened = Opened { claims, secret: URL_SAFE_NO_PAD.encode(secret) };
     let text = serde_json::to_string(&opened).expect("texts and a number have a JSON form");
     let token = URL_SAFE_NO_PAD.encode(key.seal(&access_key_id, &text, entropy));
     Temporary { access_key_id, secret: opened.secret, token }
@@ -95,12 +108,23 @@ mod tests {
     #[test]
     fn a_token_opens_for_its_own_key_only() {
         let (key, entropy) = (SealingKey::from_hex(&"a".repeat(64)).unwrap(), Entropy::seeded(1));
-        let made = issue(&key, Holder::Key("BKADMIN"), 1_000, &entropy);
+        let claims = Claims { parent: "BKADMIN".to_owned(), until_unix_ms: 1_000, ..Claims::default() };
+        let made = issue(&key, claims.clone(), &entropy);
         let opened = open(&key, &made.access_key_id, &made.token).unwrap();
-        assert_eq!((opened.parent.as_str(), opened.until_unix_ms), ("BKADMIN", 1_000));
+        assert_eq!(opened.claims, claims);
         assert_eq!(opened.secret, made.secret);
         assert_eq!(open(&key, "BKT0", &made.token), None);
         assert_eq!(open(&key, &made.access_key_id, "nonsense"), None);
-        assert_ne!(issue(&key, Holder::Key("BKADMIN"), 1_000, &entropy).secret, made.secret);
+        assert_ne!(issue(&key, claims.clone(), &entropy).secret, made.secret);
+    }
+
+    #[test]
+    fn a_token_of_the_previous_version_is_read() {
+        let text = r#"{"parent":"BK1","assumed":{"role":"ci","role_id":null,"session":"s"},"secret":"x","until_unix_ms":5}"#;
+        let opened: Opened = serde_json::from_str(text).unwrap();
+        let assumed = Assumed { role: "ci".to_owned(), session: "s".to_owned(), ..Assumed::default() };
+        let claims =
+            Claims { parent: "BK1".to_owned(), task: None, assumed: Some(assumed), until_unix_ms: 5 };
+        assert_eq!(opened, Opened { claims, secret: "x".to_owned() });
     }
 }

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: false,
     routes: routes![pb::certificates_server::CertificatesServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

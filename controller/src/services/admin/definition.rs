@@ -10,9 +10,16 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.admin.v1",
     aws: None,
     is_throttled: true,
-    routes: routes![pb::admin_server::AdminServer],
+    routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
 };
+
+request_scope! {
+    global:
+    DescribeAccessModeRequest,
+    UpdateAccessModeRequest,
+}
 
 request_scope! {
     region:

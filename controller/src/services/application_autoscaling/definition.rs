@@ -17,6 +17,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::scalable_targets_server::ScalableTargetsServer],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_scaling],
 };
 

@@ -17,6 +17,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: false,
     routes: routes![pb::alarms_server::AlarmsServer, pb::metrics_server::MetricsServer],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_alarms],
 };
 

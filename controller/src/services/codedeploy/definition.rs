@@ -19,6 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::deployment_groups_server::DeploymentGroupsServer,
         pb::deployments_server::DeploymentsServer
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

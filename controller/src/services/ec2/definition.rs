@@ -20,6 +20,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::security_groups_server::SecurityGroupsServer,
         pb::tags_server::TagsServer
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::registries_server::RegistriesServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -34,6 +34,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::task_sets_server::TaskSetsServer,
         pb::tasks_server::TasksServer
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_all],
 };
 

@@ -4,22 +4,17 @@
 
 use berth_model::core::error::ApiError;
 use berth_model::ecs::validate::execute_command as validate;
+use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::commands_server::Commands;
 use tonic::Request;
 
 use crate::api::auth::Principal;
-use crate::api::auth::grant::{Door, Granted, GrantedCommand};
+use crate::api::auth::grant::{self, Door, Granted, GrantedCommand};
 use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Answer, Handlers, Shared};
 use crate::limits::SESSION_TOKEN_LIFE;
 use crate::region::Chosen;
-
-/// What the ids of ECS's sessions begin with.
-const SESSION_PREFIX: &str = "ecs-execute-command-";
-
-/// Letters and digits of a session id after that.
-const SESSION_SUFFIX: usize = 25;
 
 impl Commands for Handlers {
     async fn execute_command(
@@ -38,8 +33,6 @@ impl Commands for Handlers {
             let task = view.task(place.task);
             let task = task.ok_or_else(|| ApiError::invalid("The referenced task was not found."))?;
             let granted = Granted {
-                session_id: shared.session_id(),
-                access_key_id: principal.access_key_id.to_string(),
                 region,
                 command: Some(GrantedCommand {
                     cluster: task.cluster.to_string(),
@@ -47,8 +40,8 @@ impl Commands for Handlers {
                     container: place.container.clone(),
                     arguments,
                 }),
-                port: None,
-                until_unix_ms: shared.token_end(),
+                action: Some("ecs:ExecuteCommand".to_owned()),
+                ..shared.new_grant(&principal, view)
             };
             let scope = view.scope();
             Ok(pb::ExecuteCommandResponse {
@@ -67,14 +60,10 @@ impl Commands for Handlers {
 // === impl Shared ===
 
 impl Shared {
-    pub(crate) fn session_id(&self) -> String {
-        let mut number = self.parts.entropy.u128();
-        let letters = (0..SESSION_SUFFIX).map(|_| {
-            let digit = u32::try_from(number % 36).unwrap_or(0);
-            number /= 36;
-            char::from_digit(digit, 36).unwrap_or('0')
-        });
-        format!("{SESSION_PREFIX}{}", letters.collect::<String>())
+    /// A grant for a new session, which allows nothing yet.
+    pub(crate) fn new_grant(&self, principal: &Principal, view: &State) -> Granted {
+        let session_id = grant::session_id(&principal.arn(view.scope()), &self.parts.entropy);
+        Granted::to(principal, session_id, self.token_end())
     }
 
     pub(crate) fn token_end(&self) -> i64 {

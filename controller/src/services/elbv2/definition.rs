@@ -23,6 +23,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::tags_server::TagsServer,
         pb::target_groups_server::TargetGroupsServer
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_traffic, reconcile::start_addresses],
 };
 

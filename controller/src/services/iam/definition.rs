@@ -26,6 +26,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::simulations_server::SimulationsServer,
         pb::users_server::UsersServer,
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::logs_server::LogsServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

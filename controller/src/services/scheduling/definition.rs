@@ -11,6 +11,7 @@ pub(crate) static SERVICE: Definition = Definition {
     aws: None,
     is_throttled: false,
     routes: routes![pb::scheduler_server::SchedulerServer],
+    permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_rebalance],
 };
 

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::secrets_server::SecretsServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

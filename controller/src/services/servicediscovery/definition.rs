@@ -20,6 +20,7 @@ pub(crate) static SERVICE: Definition = Definition {
         pb::namespaces_server::NamespacesServer,
         pb::services_server::ServicesServer
     ],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::parameters_server::ParametersServer, pb::sessions_server::SessionsServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -33,14 +33,8 @@ impl Sessions for Handlers {
                     (None, Some(GrantedPort { cluster, task, container, host, port, local, is_single }))
                 }
             };
-            let granted = Granted {
-                session_id: shared.session_id(),
-                access_key_id: principal.access_key_id.to_string(),
-                region,
-                command,
-                port,
-                until_unix_ms: shared.token_end(),
-            };
+            let action = Some("ssm:StartSession".to_owned());
+            let granted = Granted { region, command, port, action, ..shared.new_grant(&principal, view) };
             let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
             Ok(ssm::StartSessionResponse { session_id, stream_url, token_value })
         })
@@ -56,14 +50,7 @@ impl Sessions for Handlers {
         let session_id = request.into_inner().session_id().to_owned();
         check(&session_id)?;
         let shared = self.shared();
-        let granted = Granted {
-            session_id,
-            access_key_id: principal.access_key_id.to_string(),
-            region: None,
-            command: None,
-            port: None,
-            until_unix_ms: shared.token_end(),
-        };
+        let granted = Granted::to(&principal, session_id, shared.token_end());
         let pb::Session { session_id, stream_url, token_value } = shared.session(&granted, &door);
         // Without a token the client says that its session timed out, which is what became of one that is nowhere.
         let id = &granted.session_id;

@@ -15,5 +15,6 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![pb::security_tokens_server::SecurityTokensServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };

@@ -9,5 +9,7 @@ pub(crate) static SERVICE: Definition = Definition {
     aws: None,
     is_throttled: false,
     routes: routes![pb::task_endpoints_server::TaskEndpointsServer],
+    // Only agents may call it.
+    permissions: |_| {},
     reconcilers: &[],
 };

@@ -6,30 +6,50 @@ use std::collections::BTreeMap;
 use berth_model::ecs::environment_file;
 use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
-use berth_model::secretsmanager::validate::reference::{self, Value};
+use berth_model::secretsmanager::validate::reference::{self, Source, Value};
 use berth_model::state::View;
 use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use tonic::{Code, Status};
 
+use crate::api::authorization::execution::ExecutionRole;
 use crate::api::handlers::Shared;
 
 /// How the ECS agent begins what it says.
 const FAILED: &str = "unable to pull secrets or registry auth: execution resource retrieval failed";
 
-/// Where what a definition refers to may be.
-pub(super) struct Places {
+/// Where what a definition refers to may be, and who reads it.
+pub(super) struct Places<'a> {
     /// The region of the task.
-    pub(super) home: View,
+    pub(super) home: &'a View,
     /// All regions.
-    pub(super) deployment: View,
+    pub(super) deployment: &'a View,
+    /// The task's execution role, if it has one.
+    pub(super) role: Option<ExecutionRole<'a>>,
 }
 
 // === impl Places ===
 
-impl Places {
-    fn of(&self, reference: &str) -> View {
-        self.deployment.where_is(reference, &self.home)
+impl Places<'_> {
+    fn value(&self, reference: &str) -> Result<Value, String> {
+        let view = self.of(reference, &Source::of_value(reference))?;
+        reference::resolve(reference, &view)
+    }
+
+    fn credentials(&self, reference: &str) -> Result<Value, String> {
+        let view = self.of(reference, &Source::of_credentials(reference))?;
+        reference::resolve_credentials(reference, &view)
+    }
+
+    fn file(&self, reference: &str) -> Result<Value, String> {
+        let view = self.of(reference, &Source::of_file(reference))?;
+        reference::resolve_file(reference, &view)
+    }
+
+    /// The region that has it, if the execution role may read it.
+    fn of(&self, reference: &str, source: &Source<'_>) -> Result<View, String> {
+        self.role.as_ref().map_or(Ok(()), |role| role.check(source))?;
+        Ok(self.deployment.where_is(reference, self.home))
     }
 }
 
@@ -41,7 +61,7 @@ impl Shared {
         &self,
         container: &str,
         (task, definition): (&Task, &TaskDefinition),
-        places: &Places,
+        places: &Places<'_>,
     ) -> Result<pb::GetContainerSecretsResponse, Status> {
         let mut containers = definition.definition.container_definitions.iter();
         let Some(container) = containers.find(|known| known.name() == container) else {
@@ -50,13 +70,13 @@ impl Shared {
         let overrides = task.overrides.as_deref();
         let mut secrets = self.all(&wanted(container, overrides), places)?;
         for file in container.docker_options.iter().flat_map(|options| &options.files) {
-            let part = |id: &String| self.open(reference::resolve_credentials(id, &places.of(id)));
+            let part = |id: &String| self.open(places.credentials(id));
             secrets
                 .insert(file.path().to_owned(), file.secret_ids.iter().map(part).collect::<Result<_, _>>()?);
         }
         Ok(pb::GetContainerSecretsResponse {
             file_variables: file_variables(files(container, overrides), |file| {
-                self.open(reference::resolve_file(file.value(), &places.of(file.value())))
+                self.open(places.file(file.value()))
             })?,
             secrets,
             log_options: self.all(&named(container.log_configuration.as_ref()), places)?,
@@ -64,10 +84,9 @@ impl Shared {
         })
     }
 
-    fn all(&self, secrets: &[ecs::Secret], places: &Places) -> Result<BTreeMap<String, String>, Status> {
+    fn all(&self, secrets: &[ecs::Secret], places: &Places<'_>) -> Result<BTreeMap<String, String>, Status> {
         let open = |secret: &ecs::Secret| {
-            let value =
-                self.open(reference::resolve(secret.value_from(), &places.of(secret.value_from())))?;
+            let value = self.open(places.value(secret.value_from()))?;
             Ok((secret.name().to_owned(), value))
         };
         secrets.iter().map(open).collect()
@@ -76,11 +95,11 @@ impl Shared {
     fn registry(
         &self,
         container: &ecs::ContainerDefinition,
-        places: &Places,
+        places: &Places<'_>,
     ) -> Result<Option<pb::RegistryCredentials>, Status> {
         let Some(credentials) = &container.repository_credentials else { return Ok(None) };
         let named = credentials.credentials_parameter();
-        let document = self.open(reference::resolve_credentials(named, &places.of(named)))?;
+        let document = self.open(places.credentials(named))?;
         let document: serde_json::Value = serde_json::from_str(&document).unwrap_or_default();
         let member = |name: &str| document[name].as_str().map(str::to_owned);
         match (member("username"), member("password")) {

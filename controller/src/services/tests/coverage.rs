@@ -78,6 +78,7 @@ fn every_operation_has_its_cases() {
         super::account::TAGS,
         super::account::SETTINGS,
         super::capacity_provider::COVERED,
+        super::permissions::COVERED,
         super::protection::COVERED,
         super::agents::COVERED,
         super::sts::COVERED,

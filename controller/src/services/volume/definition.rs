@@ -10,6 +10,7 @@ pub(crate) static SERVICE: Definition = Definition {
     aws: None,
     is_throttled: true,
     routes: routes![pb::volumes_server::VolumesServer],
+    permissions: super::permissions::declare,
     reconcilers: &[],
 };
 

@@ -113,12 +113,7 @@ pub fn create(
 ) -> Accepted<String> {
     let group = group(request.application_name(), request.deployment_group_name(), view)?;
     let spec = &group.spec;
-    let revision = request.revision.as_ref();
-    let content =
-        revision.and_then(|revision| revision.app_spec_content.as_ref().or(revision.string.as_ref()));
-    let content = content.and_then(|content| content.content.as_deref());
-    let content = content.ok_or_else(|| unsupported("A revision other than AppSpecContent"))?;
-    let file = appspec::parse(content)?;
+    let file = app_spec(request)?;
     let (target_group_arn, advanced) = pair(spec, view)?;
     let name = request.deployment_config_name.as_deref().unwrap_or_else(|| spec.deployment_config_name());
     let Strategy(mut configuration) = Strategy::of(name)?;
@@ -222,7 +217,8 @@ fn times(given: pb::BlueGreenDeploymentConfiguration) -> (i32, Option<i32>) {
     (end.termination_wait_time_in_minutes(), waits.then(|| ready.wait_time_in_minutes().max(1)))
 }
 
-fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
+/// The deployment with this id.
+pub fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
     let found = view.codedeploy().deployments().find(|deployment| deployment.id == id);
     found.ok_or_else(|| {
         error(Exception::DeploymentNotFound, format!("The deployment {id} could not be found"))
@@ -328,4 +324,17 @@ pub fn go_on(request: &pb::ContinueDeploymentRequest, view: &State) -> Accepted<
         action: HookAction::Continue,
     };
     Ok(((), Command::ContinueServiceDeployment(go_on)))
+}
+
+/// The task definition that a deployment's AppSpec names.
+pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, ApiError> {
+    app_spec(request).map(|file| file.task_definition)
+}
+
+fn app_spec(request: &pb::CreateDeploymentRequest) -> Result<appspec::AppSpec, ApiError> {
+    let revision = request.revision.as_ref();
+    let content =
+        revision.and_then(|revision| revision.app_spec_content.as_ref().or(revision.string.as_ref()));
+    let content = content.and_then(|content| content.content.as_deref());
+    appspec::parse(content.ok_or_else(|| unsupported("A revision other than AppSpecContent"))?)
 }

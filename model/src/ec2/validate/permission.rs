@@ -164,7 +164,12 @@ pub fn rule_id(group: &SecurityGroup, direction: Direction, rule: &SecurityGroup
     format!("sgr-{}", &digits[..17])
 }
 
-fn known<'a>(id: Option<&str>, name: Option<&str>, view: &'a State) -> Result<&'a SecurityGroup, ApiError> {
+/// The group that a request names by id or by name.
+pub fn known<'a>(
+    id: Option<&str>,
+    name: Option<&str>,
+    view: &'a State,
+) -> Result<&'a SecurityGroup, ApiError> {
     let given = id.or(name).unwrap_or_default();
     if given.is_empty() {
         return Err(ApiError::invalid("The request must contain the parameter GroupName or GroupId"));

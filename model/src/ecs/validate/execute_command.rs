@@ -82,6 +82,16 @@ pub fn place(
     Ok(Place { task: id, instance: task.instance, container: container.name().to_owned() })
 }
 
+/// The name of the container that a request means: the one that it names, or the task's only one.
+pub fn container<'a>(cluster: &str, task: &str, named: &'a str, view: &'a State) -> Option<&'a str> {
+    if !named.is_empty() {
+        return Some(named);
+    }
+    let id = name::task(task, &name::cluster(Some(cluster), view).ok()?, view).ok()?;
+    let containers = &view.task_definition(&view.task(id)?.definition)?.definition.container_definitions;
+    containers.first().filter(|_| containers.len() == 1).map(pb::ContainerDefinition::name)
+}
+
 /// Where what is printed in a session is to be kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transcript {

@@ -337,7 +337,7 @@ pub fn list_associations(
 }
 
 /// The gateway that a name or an ARN means.
-pub(super) fn find<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Gateway, ApiError> {
+pub fn find<'a>(reference: Option<&str>, view: &'a State) -> Result<&'a Gateway, ApiError> {
     let reference = given("Gateway", reference)?;
     name::check_scope(reference, view)?;
     let found = resource_part("gateway", reference).ok().and_then(|name| view.gateways().gateway(name));

@@ -172,19 +172,7 @@ pub fn roll_back(
     if service.controller != Controller::Ecs {
         return Err(unsupported("A rollback of a service with task sets"));
     }
-    let current = service.primary().map(|primary| primary.id);
-    let revision = match revision.filter(|text| !text.is_empty()) {
-        None => current
-            .and_then(|current| service.records.predecessor(current))
-            .ok_or_else(|| ApiError::client("There is no earlier service revision to roll back to."))?,
-        Some(text) => {
-            let id = revision_number(text, &service.key, view)?;
-            service.records.revisions.get(&id).map(|revision| &**revision).ok_or_else(|| {
-                let name = &service.key.name;
-                ApiError::invalid(format!("The service {name} has no service revision {}.", id.number()))
-            })?
-        }
-    };
+    let revision = roll_back_target(service, revision, view)?;
     let definition = view.task_definition(&revision.task_definition);
     if definition.is_none() {
         let message =
@@ -222,6 +210,27 @@ pub fn roll_back(
         record: record.clone(),
     };
     Ok(((key, record.id), Command::RollBackService(Box::new(command))))
+}
+
+/// The revision that RollBackService returns to.
+pub fn roll_back_target<'a>(
+    service: &'a Service,
+    revision: Option<&str>,
+    view: &State,
+) -> Result<&'a ServiceRevision, ApiError> {
+    let current = service.primary().map(|primary| primary.id);
+    Ok(match revision.filter(|text| !text.is_empty()) {
+        None => current
+            .and_then(|current| service.records.predecessor(current))
+            .ok_or_else(|| ApiError::client("There is no earlier service revision to roll back to."))?,
+        Some(text) => {
+            let id = revision_number(text, &service.key, view)?;
+            service.records.revisions.get(&id).map(|revision| &**revision).ok_or_else(|| {
+                let name = &service.key.name;
+                ApiError::invalid(format!("The service {name} has no service revision {}.", id.number()))
+            })?
+        }
+    })
 }
 
 /// The spelling of a status in the API.
@@ -265,7 +274,7 @@ fn known<'a>(
 }
 
 /// The service and the last part of the ARN of one of its parts.
-fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, &'a str), ApiError> {
+pub fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, &'a str), ApiError> {
     let malformed = || ApiError::invalid(format!("Invalid identifier: {arn:?} is not the ARN of a {kind}."));
     if !arn.starts_with("arn:") {
         return Err(malformed());

@@ -31,7 +31,7 @@ mod health;
 mod linux;
 mod log;
 mod network;
-pub(super) mod size;
+pub mod size;
 mod task;
 mod volume;
 

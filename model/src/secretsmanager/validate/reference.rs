@@ -25,13 +25,48 @@ pub struct Value {
     pub reference: String,
 }
 
+/// What a reference names, whether or not it exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source<'a> {
+    /// A secret, by name or ARN.
+    Secret(String),
+    /// A parameter, by name or ARN, possibly with a version or label.
+    Parameter(&'a str),
+    /// An environment file, by the ARN of an S3 object.
+    Object(&'a str),
+}
+
+// === impl Source ===
+
+impl<'a> Source<'a> {
+    /// Of a `valueFrom`.
+    pub fn of_value(value_from: &'a str) -> Self {
+        if is_secret(value_from) { Self::of_credentials(value_from) } else { Self::Parameter(value_from) }
+    }
+
+    /// Of a `credentialsParameter`.
+    pub fn of_credentials(reference: &str) -> Self {
+        Self::Secret(parts(reference).0)
+    }
+
+    /// Of an entry of `environmentFiles`.
+    pub fn of_file(reference: &'a str) -> Self {
+        if is_object(reference) { Self::Object(reference) } else { Self::of_value(reference) }
+    }
+}
+
+fn is_secret(reference: &str) -> bool {
+    reference.starts_with("arn:") && reference.split(':').nth(2) == Some("secretsmanager")
+}
+
+fn is_object(reference: &str) -> bool {
+    reference.split(':').nth(2) == Some("s3")
+}
+
 /// What a `valueFrom` means: `NAME`, `arn:…:ssm:…:parameter/NAME`, or
 /// `arn:…:secretsmanager:…:secret:NAME[:json-key[:version-stage[:version-id]]]`.
 pub fn resolve(value_from: &str, view: &State) -> Result<Value, String> {
-    match value_from.split(':').nth(2) {
-        Some("secretsmanager") if value_from.starts_with("arn:") => of_secret(value_from, view),
-        _ => of_parameter(value_from, view),
-    }
+    if is_secret(value_from) { of_secret(value_from, view) } else { of_parameter(value_from, view) }
 }
 
 /// What a `credentialsParameter` means: the name of a secret, or its ARN.
@@ -42,7 +77,7 @@ pub fn resolve_credentials(reference: &str, view: &State) -> Result<Value, Strin
 /// What an entry of `environmentFiles` means. The ARN of an object names a parameter: what is in buckets elsewhere
 /// nobody here can read.
 pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
-    if reference.split(':').nth(2) != Some("s3") {
+    if !is_object(reference) {
         return resolve(reference, view);
     }
     let object = reference.splitn(6, ':').nth(5).unwrap_or_default();

@@ -189,7 +189,8 @@ pub fn revision(request: &pb::DiscoverInstancesRevisionRequest, view: &State) ->
     Ok(instances::changed_at(view, name).unix_ms())
 }
 
-fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a Name, ApiError> {
+/// The service with this name in a namespace with that name.
+pub fn by_names<'a>(namespace: &str, name: &str, view: &'a State) -> Result<&'a Name, ApiError> {
     let tables = view.discovery();
     let mut alike = tables.namespaces().filter(|known| known.name == namespace).peekable();
     if alike.peek().is_none() {

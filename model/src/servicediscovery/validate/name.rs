@@ -203,7 +203,7 @@ pub fn delete_attributes(request: &pb::DeleteServiceAttributesRequest, view: &St
 }
 
 /// The name of an id or an ARN.
-pub(super) fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Name, ApiError> {
+pub fn find<'a>(reference: &str, view: &'a State) -> Result<&'a Name, ApiError> {
     let id = id_of("service", reference)?;
     let found = view.discovery().name(id);
     let found = found.filter(|found| reference == id || found.arn(view.scope()) == reference);

@@ -48,13 +48,15 @@ pub fn start(
     Ok((cluster, place, wanted))
 }
 
-/// `ecs:CLUSTER_TASK_RUNTIMEID`. Names of clusters may have underscores, ids have none.
-fn place(target: &str, view: &State) -> Result<(ClusterName, Place), ApiError> {
-    let missing = || ApiError::new(Exception::TargetNotConnected, format!("{target} is not connected."));
-    let mut parts = target.strip_prefix(PREFIX).ok_or_else(missing)?.rsplitn(3, '_');
-    let (Some(runtime_id), Some(task), Some(cluster)) = (parts.next(), parts.next(), parts.next()) else {
-        return Err(missing());
-    };
+/// The runtime id, task and cluster in `ecs:CLUSTER_TASK_RUNTIMEID`. Names of clusters may have underscores, ids have none.
+pub fn target(text: &str) -> Option<(&str, &str, &str)> {
+    let mut parts = text.strip_prefix(PREFIX)?.rsplitn(3, '_');
+    Some((parts.next()?, parts.next()?, parts.next()?))
+}
+
+fn place(text: &str, view: &State) -> Result<(ClusterName, Place), ApiError> {
+    let missing = || ApiError::new(Exception::TargetNotConnected, format!("{text} is not connected."));
+    let (runtime_id, task, cluster) = target(text).ok_or_else(missing)?;
     let id = task.parse().map_err(|_| missing())?;
     let known = view.task(id).filter(|known| known.cluster.as_str() == cluster).ok_or_else(missing)?;
     let mut seen = known.observed.containers.iter();

@@ -10,14 +10,14 @@ const WHERE_TO_READ: &str =
     "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
 
 /// Units of `1024`, `1 vCPU` or `.5vcpu`.
-pub(crate) fn cpu_units(text: &str) -> Result<u32, ApiError> {
+pub fn cpu_units(text: &str) -> Result<u32, ApiError> {
     quantity(text, "vcpu")
         .filter(|units| CPU_UNITS.contains(units))
         .ok_or_else(|| ApiError::client(format!("Invalid 'cpu' setting for task. {WHERE_TO_READ}")))
 }
 
 /// MiB of `1024`, `1 GB` or `0.5gb`.
-pub(crate) fn memory_mib(text: &str) -> Result<u32, ApiError> {
+pub fn memory_mib(text: &str) -> Result<u32, ApiError> {
     quantity(text, "gb")
         .filter(|mib| *mib >= MEMORY_MIB_MIN)
         .ok_or_else(|| ApiError::client(format!("Invalid 'memory' setting for task. {WHERE_TO_READ}")))

@@ -1,0 +1,182 @@
+//! The principal of a call: who proved what, and whether that is still valid.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use berth_model::access::role_name;
+use berth_model::core::arn::Scope;
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::{AccessKey, Role};
+use berth_model::state::{State, View};
+use berth_process::net::Encrypted;
+use http::Extensions;
+use serde::{Deserialize, Serialize};
+use tonic::transport::server::TcpConnectInfo;
+
+use super::session::{Assumed, Claims};
+use crate::api::error::{Error, Unauthenticated};
+
+/// Who calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Principal {
+    /// Its access key, or the key behind its session. A session without a key has the ARN of its role here.
+    pub access_key_id: Arc<str>,
+    /// The type of its credential. A role session is a `User`, whoever assumed the role.
+    pub role: Role,
+    /// The task that it is, when it is one.
+    pub task: Option<Arc<TaskRole>>,
+    /// The ARN of the IAM user that owns the key.
+    pub user: Option<Arc<str>>,
+    /// What its session token says, if it has temporary credentials.
+    pub(crate) temporary: Option<Arc<Claims>>,
+    /// Where the call comes from.
+    pub origin: Origin,
+}
+
+/// A task that calls with the credentials of its role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskRole {
+    /// ARN of the role.
+    pub role_arn: String,
+    /// The task.
+    pub task_id: String,
+    /// Its region, if that is not the deployment's own.
+    #[serde(default)]
+    pub region: Option<String>,
+    /// Its cluster.
+    pub cluster: String,
+}
+
+/// The connection of a call. Headers such as `X-Forwarded-For` do not count: any client can send them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The address of the client.
+    pub ip: Option<IpAddr>,
+    /// Whether it uses TLS.
+    pub is_secure: bool,
+}
+
+// === impl Origin ===
+
+impl Origin {
+    /// That of a request.
+    pub(crate) fn of(extensions: &Extensions) -> Self {
+        let address = extensions.get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
+        Self { ip: address.map(|address| address.ip()), is_secure: extensions.get::<Encrypted>().is_some() }
+    }
+}
+
+// === impl Principal ===
+
+impl Principal {
+    /// The holder of an access key.
+    pub fn of_key(id: impl Into<Arc<str>>, role: Role) -> Self {
+        Self {
+            access_key_id: id.into(),
+            role,
+            task: None,
+            user: None,
+            temporary: None,
+            origin: Origin::default(),
+        }
+    }
+
+    /// A task. Its calls count against the rate limit of its role.
+    pub fn of_task(task: TaskRole) -> Self {
+        let principal = Self::of_key(task.role_arn.as_str(), Role::Task);
+        Self { task: Some(Arc::new(task)), ..principal }
+    }
+
+    /// The holder of a key in the state.
+    pub(super) fn of_stored(key: &AccessKey, view: &State) -> Self {
+        let user = key.user.as_deref().and_then(|name| view.user(name));
+        Self { user: user.map(|user| view.user_arn(user).into()), ..Self::of_key(key.id.as_str(), key.role) }
+    }
+
+    /// The holder of temporary credentials, if they and everything that they depend on are still valid.
+    pub(super) fn of_claims(claims: Arc<Claims>, view: &View, now: Timestamp) -> Result<Self, Error> {
+        check_claims(&claims, view, now)?;
+        let key = view.access_key(&claims.parent);
+        let principal = match (&claims.assumed, &claims.task, key) {
+            (Some(_), _, Some(key)) => Self::of_key(key.id.as_str(), Role::User),
+            (Some(assumed), _, None) => {
+                let arn = view.role(&assumed.role).map(|role| view.role_arn(role));
+                Self::of_key(arn.ok_or(Unauthenticated::SessionExpired)?, Role::User)
+            }
+            (None, Some(task), _) => Self::of_task(task.clone()),
+            (None, None, Some(key)) => Self::of_stored(key, view),
+            (None, None, None) => return Err(Unauthenticated::SessionExpired.into()),
+        };
+        Ok(Self { temporary: Some(claims), ..principal })
+    }
+
+    /// The same principal on the connection of a request.
+    #[must_use]
+    pub(crate) fn connected(self, extensions: &Extensions) -> Self {
+        Self { origin: Origin::of(extensions), ..self }
+    }
+
+    /// Fails if its credential has been revoked or has expired.
+    pub(crate) fn check_current(&self, view: &View, now: Timestamp) -> Result<(), Error> {
+        match (&self.temporary, &self.task) {
+            (Some(claims), _) => check_claims(claims, view, now),
+            (None, Some(task)) => check_running(task, view),
+            (None, None) => usable_key(&self.access_key_id, view, now).map(drop),
+        }
+    }
+
+    /// The role that it assumed with STS.
+    pub(crate) fn assumed(&self) -> Option<&Assumed> {
+        self.temporary.as_ref()?.assumed.as_ref()
+    }
+
+    /// The name of the role that it acts in, and of the session.
+    pub fn role_session(&self) -> Option<(&str, &str)> {
+        let assumed = self.assumed().map(|assumed| (assumed.role.as_str(), assumed.session.as_str()));
+        assumed.or_else(|| self.task.as_ref().map(|task| (role_name(&task.role_arn), task.task_id.as_str())))
+    }
+
+    /// Its name in what it makes, such as the `registeredBy` of a task definition.
+    pub fn arn(&self, scope: &Scope) -> String {
+        let (partition, account) = (&scope.partition, &scope.account);
+        match (self.role_session(), &self.user) {
+            (Some((role, session)), _) => {
+                format!("arn:{partition}:sts::{account}:assumed-role/{role}/{session}")
+            }
+            (None, Some(user)) => user.to_string(),
+            (None, None) => format!("arn:{partition}:iam::{account}:user/{}", self.access_key_id),
+        }
+    }
+}
+
+/// The key with this id, if it is active and has not expired.
+pub(super) fn usable_key<'a>(id: &str, view: &'a State, now: Timestamp) -> Result<&'a AccessKey, Error> {
+    let key = view.access_key(id).filter(|key| key.is_usable(now));
+    key.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()).into())
+}
+
+/// A session ends with the key or the task that it was made with, and with its role.
+fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Error> {
+    if now.unix_ms() >= claims.until_unix_ms {
+        return Err(Unauthenticated::SessionExpired.into());
+    }
+    if !claims.parent.is_empty() {
+        usable_key(&claims.parent, view, now)?;
+    }
+    if let Some(task) = &claims.task {
+        check_running(task, view)?;
+    }
+    if let Some(Assumed { role, role_id: Some(id), .. }) = &claims.assumed
+        && view.role(role).is_none_or(|role| role.id != *id)
+    {
+        return Err(Unauthenticated::SessionExpired.into());
+    }
+    Ok(())
+}
+
+fn check_running(task: &TaskRole, view: &View) -> Result<(), Error> {
+    let view = view.in_region(task.region.as_deref().map(Region::new).as_ref());
+    let is_running = task.task_id.parse().is_ok_and(|id| view.task(id).is_some_and(|it| !it.is_stopped()));
+    if is_running { Ok(()) } else { Err(Unauthenticated::SessionExpired.into()) }
+}

@@ -1,0 +1,235 @@
+//! The one authorisation point of the public API.
+//!
+//! ```text
+//! layer: credential type ► current view     dispatch: decode ► declaration ► needs ► evaluate ► handler
+//! ```
+//!
+//! Every protocol reaches the handlers through the same routes, so this covers gRPC, the AWS protocols, the console and
+//! the Session Manager channel. Each operation declares what a request needs ([`Operations`], [`Needs`]). One that
+//! declares nothing is denied. The decision is a pure function of the principal, the request, a view and the time.
+//! A stream is checked again while it lasts.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::Role;
+use berth_process::clock::Clock;
+use berth_proto::rpc::server::{Authorize, Decoded};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use http::HeaderMap;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tonic::{Code, Status};
+
+mod evaluate;
+pub(crate) mod execution;
+mod needs;
+mod operations;
+pub(crate) mod resources;
+mod workload;
+
+pub(crate) use evaluate::has_administrator_rights;
+pub(crate) use needs::{Needs, Resource};
+pub(crate) use operations::{Operations, declare};
+pub(crate) use workload::Workload;
+
+use super::Consensus;
+use super::audit::record::{CallRecord, Checked, Verdict};
+use super::auth::{self, Principal};
+use super::error::{Error, IntoStatus as _};
+use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
+use crate::region::Chosen;
+
+/// In strict mode a role's trust policy also applies to administrators, so this needs a current view for them too.
+const ASSUME_ROLE: &str = "/berth.sts.v1.SecurityTokens/AssumeRole";
+
+/// Decides whether principals may make requests. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Authorizer {
+    pub(super) consensus: Arc<dyn Consensus>,
+    pub(super) clock: Clock,
+    pub(super) operations: &'static Operations,
+}
+
+/// In the extensions of a call that a Session Manager channel makes: the action by which its session was granted.
+#[derive(Clone, Debug)]
+pub(crate) struct GrantedBy(pub(crate) String);
+
+/// Who makes which call.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) region: Option<&'a Region>,
+    /// `/package.Service/Method`.
+    pub(crate) path: &'a str,
+    pub(crate) granted_by: Option<&'a str>,
+}
+
+/// The hook that the dispatch calls with the decoded request of one call.
+struct Guard {
+    authorizer: Authorizer,
+    principal: Principal,
+    region: Option<Region>,
+    path: String,
+    granted_by: Option<GrantedBy>,
+    record: Option<CallRecord>,
+    has_passed: AtomicBool,
+    /// The request of a stream, to check it again.
+    streamed: Mutex<Option<Bytes>>,
+}
+
+/// The layer.
+pub(super) async fn authorize(
+    State(authorizer): State<Authorizer>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let (path, extensions) = (request.uri().path(), request.extensions());
+    let principal = extensions.get::<Principal>();
+    if let Err(error) = auth::check(path, principal) {
+        return error.into_status().into_http();
+    }
+    let Some(principal) = principal.filter(|principal| auth::is_under_policies(path, principal)) else {
+        return next.run(request).await;
+    };
+    let guard = Arc::new(Guard {
+        principal: principal.clone(),
+        region: Chosen::of(extensions).cloned(),
+        path: path.to_owned(),
+        granted_by: extensions.get().cloned(),
+        record: extensions.get().cloned(),
+        has_passed: AtomicBool::new(false),
+        streamed: Mutex::new(None),
+        authorizer,
+    });
+    // After this the local view has every change that was acknowledged before the call, on any controller.
+    if (guard.principal.role != Role::Admin || guard.path == ASSUME_ROLE)
+        && let Err(unavailable) = guard.authorizer.consensus.linearized_view().await
+    {
+        return unavailable.into_status().into_http();
+    }
+    request.extensions_mut().insert::<Arc<dyn Authorize>>(guard.clone());
+    let response = next.run(request).await;
+    if Status::from_header_map(response.headers()).is_some_and(|status| status.code() != Code::Ok) {
+        return response;
+    }
+    if !guard.has_passed.load(Ordering::Acquire) {
+        // A handler responded without reading the first message of its stream.
+        return denied("The request was not authorized.".to_owned()).into_status().into_http();
+    }
+    let streamed = guard.streamed.lock().take();
+    match streamed {
+        Some(message) => response.map(|body| guard.watch(message, body)),
+        None => response,
+    }
+}
+
+fn denied(message: String) -> Error {
+    ApiError::new(Exception::AccessDenied, message).into()
+}
+
+// === impl Authorizer ===
+
+impl Authorizer {
+    /// Whether the call would be allowed now. Nothing is recorded.
+    pub(crate) fn probe(&self, call: Call<'_>, message: &dyn Any) -> Result<(), Error> {
+        auth::check(call.path, Some(call.principal))?;
+        self.decide(call, message, &mut drop)
+    }
+
+    /// The same for an encoded request.
+    pub(crate) fn probe_encoded(&self, call: Call<'_>, message: &[u8]) -> Result<(), Error> {
+        let decoded = self.operations.get(call.path).and_then(|operation| operation.decode(message));
+        self.probe(call, decoded.as_deref().unwrap_or(&()))
+    }
+
+    /// Evaluates everything that the request needs, and returns the first denial.
+    fn decide(&self, call: Call<'_>, message: &dyn Any, note: &mut dyn FnMut(Checked)) -> Result<(), Error> {
+        let undeclared = || denied(format!("The operation {} declares no permissions.", call.path));
+        let operation = self.operations.get(call.path).ok_or_else(undeclared)?;
+        let deployment = self.consensus.view();
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+        let view = deployment.in_region(call.region);
+        let mut needs = Needs::new(&operation.action, &view, &deployment, call.principal, call.granted_by);
+        if !operation.declare(message, &mut needs) {
+            return Err(undeclared());
+        }
+        if call.principal.role != Role::Admin {
+            call.principal.check_current(&deployment, now)?;
+            if needs.is_full() {
+                let text =
+                    format!("The request names too many resources. The limit is {AUTHORIZATION_CHECKS}.");
+                return Err(ApiError::invalid(text).into());
+            }
+        }
+        let mut denial = None;
+        for check in evaluate::evaluate(needs, now) {
+            if check.verdict == Verdict::Denied && denial.is_none() {
+                let caller = call.principal.arn(deployment.scope());
+                denial = Some(evaluate::denial(&caller, &check));
+            }
+            note(check);
+        }
+        denial.map_or(Ok(()), |message| Err(denied(message)))
+    }
+}
+
+// === impl Guard ===
+
+impl Authorize for Guard {
+    fn authorize(&self, request: Decoded<'_>) -> Result<(), Status> {
+        self.authorizer.decide(self.call(), request.message, &mut |check| {
+            if let Some(record) = &self.record {
+                record.note(check);
+            }
+        })?;
+        if request.is_stream {
+            *self.streamed.lock() = Some(request.encoded.clone());
+        }
+        self.has_passed.store(true, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl Guard {
+    fn call(&self) -> Call<'_> {
+        let granted_by = self.granted_by.as_ref().map(|action| action.0.as_str());
+        Call { principal: &self.principal, region: self.region.as_ref(), path: &self.path, granted_by }
+    }
+
+    /// Ends a stream with an error once its credential is revoked or loses the right to it.
+    fn watch(self: Arc<Self>, message: Bytes, body: Body) -> Body {
+        let (sender, mut reason) = oneshot::channel();
+        let revoked = async move {
+            // Fails if the stream has ended by itself.
+            let _ = sender.send(self.revoked(&message).await);
+        };
+        let trailers = async move {
+            let (status, mut trailers) = (reason.try_recv().ok()?, HeaderMap::new());
+            Status::add_header(&status, &mut trailers).ok()?;
+            Some(Ok(trailers))
+        };
+        Body::new(StreamBody::new(BodyStream::new(body).take_until(revoked)).with_trailers(trailers))
+    }
+
+    async fn revoked(&self, message: &[u8]) -> Status {
+        loop {
+            tokio::time::sleep(STREAM_RECHECK).await;
+            let now = Timestamp::from_unix_ms(self.authorizer.clock.unix_ms());
+            let current = self.principal.check_current(&self.authorizer.consensus.view(), now);
+            if let Err(error) = current.and_then(|()| self.authorizer.probe_encoded(self.call(), message)) {
+                return error.into();
+            }
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The decision: which needs of a request the caller's identity meets. It is a pure function.
+//!
+//! | Caller | Rights |
+//! |---|---|
+//! | a key without a user | all |
+//! | a user, or a role with a policy | what the policies say |
+//! | a role without a policy | the default rights; none in strict mode |
+//! | a role in audit mode | the above, and what it had before policies were enforced |
+
+use std::sync::LazyLock;
+
+use berth_model::access::Mode;
+use berth_model::core::id::{ClusterName, Region};
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::Role;
+use berth_model::iam::policy::{self, Attached, Caller, Context, Decision, Document, Policies, Request};
+use berth_model::state::{State, View};
+
+use super::needs::{Need, Needs, Rule};
+use super::resources::{self, CLUSTER};
+use super::workload::TASKS;
+use crate::api::audit::record::{Checked, Verdict};
+use crate::api::auth::Principal;
+
+/// The default rights of a task, in its own cluster.
+const TASK_ACTIONS: [&str; 13] = [
+    "ecs:RunTask",
+    "ecs:StopTask",
+    "ecs:DescribeTasks",
+    "ecs:ListTasks",
+    "ecs:DescribeServices",
+    "ecs:ListServices",
+    "ecs:UpdateService",
+    "ecs:DescribeContainerInstances",
+    "ecs:ListContainerInstances",
+    "ecs:ListAttributes",
+    "ecs:GetTaskProtection",
+    "ecs:UpdateTaskProtection",
+    "ecs:ListServiceDeployments",
+];
+
+static EVERYTHING: LazyLock<Document> = LazyLock::new(|| {
+    Document::stored(
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"*","Resource":"*"}]}"#,
+    )
+});
+
+/// A user, a role session or an administrator, with everything that decides about its calls.
+pub(super) struct Identity<'a> {
+    pub(super) deployment: &'a State,
+    pub(super) arn: String,
+    /// If it is a role session.
+    pub(super) role_arn: Option<String>,
+    pub(super) policies: Policies<'a>,
+    pub(super) context: Context,
+    /// Whether it has the default rights, because its role has no policy.
+    pub(super) is_unrestricted: bool,
+    pub(super) is_audited: bool,
+    /// The ARN of its cluster, if it is a task.
+    pub(super) home: Option<String>,
+    /// Why it has no rights at all.
+    pub(super) disabled: Option<String>,
+}
+
+/// Checks all needs.
+pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
+    let (principal, deployment, list) = (needs.principal, needs.deployment, needs.take());
+    let is_assumed = |need: &Need| matches!(need.rule, Rule::Assume(_));
+    if principal.role == Role::Admin && !(deployment.is_strict() && list.iter().any(is_assumed)) {
+        return list.into_iter().map(|need| checked(need, Verdict::Allowed, String::new())).collect();
+    }
+    let inline = principal.assumed().and_then(|assumed| assumed.policy.as_deref()).map(Document::stored);
+    let mut identity = Identity::of(principal, inline.as_ref(), deployment);
+    let context = &mut identity.context;
+    context.set_time(now);
+    context.set("aws:RequestedRegion", needs.view.scope().region.as_str());
+    context.set("aws:ResourceAccount", deployment.scope().account.as_str());
+    context.set("aws:SecureTransport", principal.origin.is_secure.to_string());
+    if let Some(ip) = principal.origin.ip {
+        context.set("aws:SourceIp", ip.to_canonical().to_string());
+    }
+    for (name, values) in needs.keys {
+        context.set_all(&name, values);
+    }
+    list.into_iter().filter_map(|need| identity.check(need)).collect()
+}
+
+/// Whether the principal can do everything: an administrator's key, or a session with the default rights.
+pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &State) -> bool {
+    principal.role == Role::Admin
+        || principal.assumed().is_some_and(|assumed| {
+            !assumed.is_restricted
+                && !assumed.has_policies()
+                && deployment.role_mode(&assumed.role) != Mode::Enforced
+        })
+}
+
+/// The message of a denial, as AWS words it.
+pub(super) fn denial(caller: &str, check: &Checked) -> String {
+    let Checked { action, resource, reason, .. } = check;
+    format!("User: {caller} is not authorized to perform: {action} on resource: {resource} {reason}")
+}
+
+fn checked(need: Need, verdict: Verdict, reason: String) -> Checked {
+    Checked { action: need.action, resource: need.resource.arn, verdict, reason }
+}
+
+fn everything() -> Vec<Attached<'static>> {
+    vec![Attached { name: "AdministratorAccess", document: &EVERYTHING }]
+}
+
+// === impl Identity ===
+
+impl<'a> Identity<'a> {
+    /// `inline` is the session policy of the principal.
+    fn of(principal: &'a Principal, inline: Option<&'a Document>, deployment: &'a View) -> Self {
+        if let Some(assumed) = principal.assumed() {
+            let mut identity = Self::of_role(&assumed.role, &assumed.session, deployment);
+            // A session never gains rights because its role loses its last policy.
+            identity.is_unrestricted &= !assumed.is_restricted;
+            identity.is_audited &= !assumed.is_restricted;
+            if assumed.has_policies() {
+                let managed = assumed.policy_arns.iter().filter_map(|arn| deployment.managed_policy(arn));
+                let inline = inline.map(|document| Attached { name: "Policy", document });
+                identity.policies.session = Some(managed.chain(inline).collect());
+            }
+            for (key, value) in &assumed.tags {
+                identity.context.set(&format!("aws:PrincipalTag/{key}"), value.as_str());
+            }
+            if let Some(source) = &assumed.source_identity {
+                identity.context.set("aws:SourceIdentity", source.as_str());
+            }
+            return identity;
+        }
+        if let Some(task) = &principal.task {
+            let role = berth_model::access::role_name(&task.role_arn);
+            let mut identity = Self::of_role(role, &task.task_id, deployment);
+            let home = deployment.in_region(task.region.as_deref().map(Region::new).as_ref());
+            let cluster = ClusterName::new(&task.cluster);
+            identity.home = Some(home.scope().cluster(&cluster));
+            identity.require_trust(
+                role,
+                &resources::arn("ecs", format_args!("task/{cluster}/{}", task.task_id), &home),
+            );
+            return identity;
+        }
+        let key = deployment.access_key(&principal.access_key_id);
+        let user = key.and_then(|key| deployment.user(key.user.as_deref()?));
+        let mut identity = Self::new(principal.arn(deployment.scope()), deployment);
+        if principal.role == Role::Admin {
+            identity.policies.identity = everything();
+            identity.context.set("aws:PrincipalArn", identity.arn.as_str());
+            identity.context.set("aws:PrincipalAccount", deployment.scope().account.as_str());
+        } else if let Some(user) = user {
+            identity.policies = deployment.user_policies(user);
+            identity.context = deployment.user_context(user);
+        }
+        identity
+    }
+
+    /// A session of the role with this name.
+    pub(super) fn of_role(name: &str, session: &str, deployment: &'a State) -> Self {
+        let scope = deployment.scope();
+        let arn = format!("arn:{}:sts::{}:assumed-role/{name}/{session}", scope.partition, scope.account);
+        let role = deployment.role(name);
+        Self {
+            role_arn: Some(resources::role(name, deployment).arn),
+            policies: role.map(|role| deployment.role_policies(role)).unwrap_or_default(),
+            context: role.map(|role| deployment.role_context(role, session)).unwrap_or_default(),
+            is_unrestricted: deployment.enforced_mode(name) == Mode::Unrestricted,
+            is_audited: deployment.role_mode(name) == Mode::Audit,
+            ..Self::new(arn, deployment)
+        }
+    }
+
+    fn new(arn: String, deployment: &'a State) -> Self {
+        Self {
+            deployment,
+            arn,
+            role_arn: None,
+            policies: Policies::default(),
+            context: Context::default(),
+            is_unrestricted: false,
+            is_audited: false,
+            home: None,
+            disabled: None,
+        }
+    }
+
+    /// A task gets the rights of an enforced role only if the role's trust policy lets ECS assume it.
+    pub(super) fn require_trust(&mut self, name: &str, task_arn: &str) {
+        let Some(role) = self.deployment.role(name).filter(|_| !self.is_unrestricted) else { return };
+        let mut context = Context::default();
+        context.set("aws:SourceArn", task_arn);
+        context.set("aws:SourceAccount", self.deployment.scope().account.as_str());
+        let resource = self.deployment.role_arn(role);
+        let request = Request {
+            caller: Caller::Service(TASKS),
+            action: "sts:AssumeRole",
+            resource: &resource,
+            context: &context,
+        };
+        let policies = Policies {
+            trust: Some(Attached { name: &resource, document: &role.trust }),
+            ..Policies::default()
+        };
+        if !policy::evaluate(&request, &policies).is_allowed() {
+            self.disabled =
+                Some(format!("because the trust policy of the role {name} does not allow {TASKS}"));
+        }
+    }
+
+    /// `None` for a need that does not apply to this identity.
+    pub(super) fn check(&self, need: Need) -> Option<Checked> {
+        let mut context = self.context.clone();
+        let service = need.resource.arn.split(':').nth(2).unwrap_or("aws");
+        context.set_tags("aws:ResourceTag", &need.resource.tags);
+        context.set_tags(&format!("{service}:ResourceTag"), &need.resource.tags);
+        for (name, value) in &need.resource.keys {
+            context.set(name, value.as_str());
+        }
+        let enforced = match &need.rule {
+            Rule::Foreign(what) if self.is_unrestricted => {
+                Err(format!("because a task whose role has no policy cannot {what}"))
+            }
+            Rule::Foreign(_) => return None,
+            _ if self.is_unrestricted => {
+                // A resource policy can give more than the default rights.
+                self.by_default(&need, &context)
+                    .or_else(|reason| self.by_policies(&need, &context).map_err(|_| reason))
+            }
+            _ => self.by_policies(&need, &context),
+        };
+        Some(match enforced {
+            Ok(()) => checked(need, Verdict::Allowed, String::new()),
+            Err(reason) if self.is_audited && self.by_default(&need, &context).is_ok() => {
+                checked(need, Verdict::WouldDeny, reason)
+            }
+            Err(reason) => checked(need, Verdict::Denied, reason),
+        })
+    }
+
+    fn by_policies(&self, need: &Need, context: &Context) -> Result<(), String> {
+        if let Some(reason) = &self.disabled {
+            return Err(reason.clone());
+        }
+        let mut policies = self.policies.clone();
+        let name = need.resource.arn.as_str();
+        policies.resource = need.resource.policy.as_ref().map(|document| Attached { name, document });
+        match &need.rule {
+            Rule::Administrator(what) => return Err(format!("because only an administrator may {what}")),
+            Rule::Assume(role) => {
+                let found = self.deployment.role(role).ok_or("because the role is not in IAM")?;
+                policies.trust = Some(Attached { name, document: &found.trust });
+            }
+            Rule::Policies | Rule::PassToTasks(_) | Rule::Delegated | Rule::Foreign(_) => {}
+        }
+        self.ask(need, context, &policies).map_err(|reason| match need.rule {
+            Rule::Delegated => format!("{reason}. The task definition has no execution role to read it with"),
+            _ => reason,
+        })?;
+        match &need.rule {
+            Rule::PassToTasks(role) => self.may_pass(role),
+            Rule::Assume(role) if self.deployment.enforced_mode(role) == Mode::Unrestricted => {
+                Err("because the role has no policy, and only an administrator may assume such a role"
+                    .to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Tasks under a role that is not enforced would have rights that no policy gave them.
+    fn may_pass(&self, role: &str) -> Result<(), String> {
+        let state = if self.deployment.role(role).is_none() {
+            "is not in IAM"
+        } else if self.deployment.enforced_mode(role) == Mode::Unrestricted {
+            "has no policy"
+        } else if self.deployment.role_mode(role) == Mode::Audit && !self.is_audited {
+            "is in audit mode"
+        } else {
+            return Ok(());
+        };
+        Err(format!("because the role {state}, and only an administrator may pass such a role"))
+    }
+
+    /// The rights that every role had before policies were enforced.
+    fn by_default(&self, need: &Need, context: &Context) -> Result<(), String> {
+        let Some(home) = &self.home else {
+            if self.policies.session.is_none() {
+                return Ok(());
+            }
+            let session = self.policies.session.clone();
+            let policies = Policies { identity: everything(), session, ..Policies::default() };
+            let limited = Self {
+                policies,
+                role_arn: self.role_arn.clone(),
+                ..Self::new(self.arn.clone(), self.deployment)
+            };
+            return limited.by_policies(need, context);
+        };
+        let action = need.action.as_str();
+        let is_tagged_run = action == "ecs:TagResource" && context.get("ecs:CreateAction") == ["RunTask"];
+        match need.rule {
+            Rule::PassToTasks(_) | Rule::Delegated | Rule::Foreign(_) => Ok(()),
+            Rule::Policies if TASK_ACTIONS.contains(&action) || is_tagged_run => {
+                if context.get(CLUSTER) == [home.as_str()] {
+                    return Ok(());
+                }
+                Err(format!(
+                    "because a task whose role has no policy can act only in its own cluster, {home}"
+                ))
+            }
+            Rule::Policies | Rule::Administrator(_) | Rule::Assume(_) => {
+                Err(format!("because no identity-based policy allows the {action} action"))
+            }
+        }
+    }
+
+    fn ask(&self, need: &Need, context: &Context, policies: &Policies<'_>) -> Result<(), String> {
+        let caller = match &self.role_arn {
+            Some(role_arn) => Caller::Session { arn: &self.arn, role_arn },
+            None => Caller::User { arn: &self.arn },
+        };
+        let request = Request { caller, action: &need.action, resource: &need.resource.arn, context };
+        match policy::evaluate(&request, policies) {
+            Decision::Allowed(_) => Ok(()),
+            denial => Err(denial.reason(&need.action)),
+        }
+    }
+}

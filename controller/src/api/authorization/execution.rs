@@ -1,0 +1,68 @@
+//! What a task's execution role may fetch when its containers start.
+//!
+//! A task without an execution role is not checked here: whoever registered or ran it had to be allowed to read its
+//! secrets (see `Needs::run`).
+
+use berth_model::access::role_name;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::task::Task;
+use berth_model::secretsmanager::validate::reference::Source;
+use berth_model::state::View;
+
+use super::evaluate::{Identity, denial};
+use super::needs::{Need, Rule};
+use super::workload::read_of;
+use crate::api::audit::record::{CallRecord, Verdict};
+
+/// The execution role of one task.
+pub(crate) struct ExecutionRole<'a> {
+    name: &'a str,
+    identity: Identity<'a>,
+    home: &'a View,
+    deployment: &'a View,
+    record: Option<&'a CallRecord>,
+}
+
+// === impl ExecutionRole ===
+
+impl<'a> ExecutionRole<'a> {
+    /// `role` is a name or an ARN, and `home` the state of the task's region.
+    pub(crate) fn new(
+        role: &'a str,
+        task: &Task,
+        (home, deployment): (&'a View, &'a View),
+        now: Timestamp,
+        record: Option<&'a CallRecord>,
+    ) -> Self {
+        let name = role_name(role);
+        let mut identity = Identity::of_role(name, &task.id.to_string(), deployment);
+        identity.require_trust(name, &home.scope().task(&task.cluster, task.id));
+        identity.context.set_time(now);
+        identity.context.set("aws:RequestedRegion", home.scope().region.as_str());
+        identity.context.set("aws:ResourceAccount", home.scope().account.as_str());
+        identity.context.set("aws:SecureTransport", "true");
+        Self { name, identity, home, deployment, record }
+    }
+
+    /// Returns what the ECS agent reports if the role may not read the source.
+    pub(crate) fn check(&self, source: &Source<'_>) -> Result<(), String> {
+        let (action, resource) = read_of(source, self.home, self.deployment);
+        let need = Need { action: action.to_owned(), resource, rule: Rule::Policies };
+        let check = self.identity.check(need).expect("only foreign needs are skipped");
+        let denied = (check.verdict == Verdict::Denied).then(|| denial(&self.identity.arn, &check));
+        if let Some(record) = self.record {
+            record.note_for(self.name, check);
+        }
+        let Some(denied) = denied else { return Ok(()) };
+        let step = match source {
+            Source::Secret(id) => {
+                format!(
+                    "unable to retrieve secret from asm: failed to fetch secret {id} from secrets manager"
+                )
+            }
+            Source::Parameter(_) => "unable to retrieve secrets from ssm".to_owned(),
+            Source::Object(_) => "failed to download env files".to_owned(),
+        };
+        Err(format!("{step}: AccessDeniedException: {denied}"))
+    }
+}

@@ -1,0 +1,241 @@
+//! What one request needs: actions on resources, and the condition keys that policies can test.
+
+use std::collections::BTreeMap;
+
+use berth_model::access::role_name;
+use berth_model::iam::policy::Document;
+use berth_model::state::View;
+
+use super::resources;
+use crate::api::auth::Principal;
+use crate::limits::AUTHORIZATION_CHECKS;
+
+/// Collects the needs of a request while its declaration runs.
+pub(crate) struct Needs<'a> {
+    /// The state of the request's region.
+    pub(crate) view: &'a View,
+    /// The state of the deployment, which has IAM and the access keys.
+    pub(crate) deployment: &'a View,
+    pub(crate) principal: &'a Principal,
+    /// The action by which the Session Manager session that makes this call was granted.
+    pub(crate) granted_by: Option<&'a str>,
+    action: &'a str,
+    /// Whether the operation's own action is accounted for.
+    has_own: bool,
+    pub(super) keys: Vec<(String, Vec<String>)>,
+    list: Vec<Need>,
+}
+
+/// A resource, and what policies can know about it.
+#[derive(Clone, Debug)]
+pub(crate) struct Resource {
+    /// The canonical ARN, or `*`.
+    pub(crate) arn: String,
+    pub(super) tags: BTreeMap<String, String>,
+    /// These override the keys of the request.
+    pub(super) keys: Vec<(&'static str, String)>,
+    pub(super) policy: Option<Document>,
+}
+
+/// One action on one resource.
+#[derive(Debug)]
+pub(super) struct Need {
+    pub(super) action: String,
+    pub(super) resource: Resource,
+    pub(super) rule: Rule,
+}
+
+/// What decides about a need besides the caller's policies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// Nothing.
+    Policies,
+    /// No policy can allow it. The text completes "only an administrator may".
+    Administrator(&'static str),
+    /// Tasks will run under the role with this name.
+    PassToTasks(String),
+    /// The caller gets a session of the role with this name.
+    Assume(String),
+    /// A task without an execution role will read the secret, on the caller's authority.
+    Delegated,
+    /// It applies only to a task whose role has no policy, and denies the request for this reason.
+    Foreign(&'static str),
+}
+
+// === impl Needs ===
+
+impl<'a> Needs<'a> {
+    pub(super) fn new(
+        action: &'a str,
+        view: &'a View,
+        deployment: &'a View,
+        principal: &'a Principal,
+        granted_by: Option<&'a str>,
+    ) -> Self {
+        Self {
+            view,
+            deployment,
+            principal,
+            granted_by,
+            action,
+            has_own: false,
+            keys: Vec::new(),
+            list: Vec::new(),
+        }
+    }
+
+    /// The operation's own action on a resource. Without any, it is needed on `*`.
+    pub(crate) fn on(&mut self, resource: Resource) {
+        self.has_own = true;
+        self.push(self.action, resource, Rule::Policies);
+    }
+
+    /// The operation's own action on each of the resources that a list names.
+    pub(crate) fn on_each<T>(&mut self, references: &[T], resource: impl Fn(&T) -> Resource) {
+        for reference in references.iter().take(AUTHORIZATION_CHECKS + 1) {
+            self.on(resource(reference));
+        }
+    }
+
+    /// A further action.
+    pub(crate) fn also(&mut self, action: &str, resource: Resource) {
+        self.push(action, resource, Rule::Policies);
+    }
+
+    /// The operation's own action is not needed.
+    pub(crate) fn nothing(&mut self) {
+        self.has_own = true;
+    }
+
+    /// The request is for administrators only. `what` completes "only an administrator may".
+    pub(crate) fn administrator(&mut self, what: &'static str) {
+        self.has_own = true;
+        self.push(self.action, Resource::any(), Rule::Administrator(what));
+    }
+
+    /// `iam:PassRole` for a role that is given to an AWS service other than ECS tasks. See [`Self::run`] for those.
+    #[allow(dead_code, reason = "for the declarations of IAM")]
+    pub(crate) fn pass_role(&mut self, role: &str, service: &str) {
+        self.also("iam:PassRole", resources::role(role, self.deployment).key("iam:PassedToService", service));
+    }
+
+    /// The operation's own action on a role, whose trust policy must also allow it.
+    pub(crate) fn assume(&mut self, action: &str, role: &str) {
+        self.has_own = true;
+        self.push(action, resources::role(role, self.deployment), Rule::Assume(role_name(role).to_owned()));
+    }
+
+    /// A condition key of the whole request.
+    pub(crate) fn key(&mut self, name: &str, value: impl ToString) {
+        self.keys.push((name.to_owned(), vec![value.to_string()]));
+    }
+
+    /// A condition key that is absent unless the request has the field.
+    pub(crate) fn optional_key(&mut self, name: &str, value: Option<impl ToString>) {
+        self.keys(name, value);
+    }
+
+    /// A condition key with a set of values. It is absent if there are none.
+    pub(crate) fn keys(&mut self, name: &str, values: impl IntoIterator<Item = impl ToString>) {
+        let values = values.into_iter().take(AUTHORIZATION_CHECKS + 1).map(|value| value.to_string());
+        let values: Vec<String> = values.collect();
+        if !values.is_empty() {
+            self.keys.push((name.to_owned(), values));
+        }
+    }
+
+    /// `aws:RequestTag/*` and `aws:TagKeys`.
+    pub(crate) fn request_tags<K: AsRef<str>, V: AsRef<str>>(
+        &mut self,
+        tags: impl IntoIterator<Item = (K, V)>,
+    ) {
+        let mut names = Vec::new();
+        // Policies compare tag keys without case, so tags that differ only by it share one condition key.
+        let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (key, value) in tags.into_iter().take(AUTHORIZATION_CHECKS + 1) {
+            let name = format!("aws:RequestTag/{}", key.as_ref().to_lowercase());
+            values.entry(name).or_default().push(value.as_ref().to_owned());
+            names.push(key.as_ref().to_owned());
+        }
+        self.keys.extend(values);
+        self.tag_keys(&names);
+    }
+
+    /// `aws:TagKeys`.
+    pub(crate) fn tag_keys(&mut self, keys: &[String]) {
+        self.keys("aws:TagKeys", keys);
+    }
+
+    /// The name of the operation, such as `RunTask`.
+    pub(crate) fn operation(&self) -> &'a str {
+        self.action.rsplit(':').next().unwrap_or(self.action)
+    }
+
+    /// Whether the request needs more checks, or has more condition values, than are evaluated.
+    pub(super) fn is_full(&self) -> bool {
+        let values: usize = self.keys.iter().map(|(_, values)| values.len()).sum();
+        self.list.len() > AUTHORIZATION_CHECKS || values > AUTHORIZATION_CHECKS
+    }
+
+    pub(super) fn push(&mut self, action: &str, resource: Resource, rule: Rule) {
+        if self.list.len() <= AUTHORIZATION_CHECKS {
+            self.list.push(Need { action: action.to_owned(), resource, rule });
+        }
+    }
+
+    /// All needs, the operation's own action first.
+    pub(super) fn take(&mut self) -> Vec<Need> {
+        if !self.has_own {
+            let need =
+                Need { action: self.action.to_owned(), resource: Resource::any(), rule: Rule::Policies };
+            self.list.insert(0, need);
+        }
+        std::mem::take(&mut self.list)
+    }
+}
+
+// === impl Resource ===
+
+impl Resource {
+    pub(crate) fn new(arn: impl Into<String>) -> Self {
+        Self { arn: arn.into(), tags: BTreeMap::new(), keys: Vec::new(), policy: None }
+    }
+
+    /// `*`: for actions without a resource, and for references that the handler will reject.
+    pub(crate) fn any() -> Self {
+        Self::new("*")
+    }
+
+    /// Adds `aws:ResourceTag/*`.
+    pub(crate) fn tags<K: AsRef<str>, V: AsRef<str>>(
+        mut self,
+        tags: impl IntoIterator<Item = (K, V)>,
+    ) -> Self {
+        self.tags.extend(
+            tags.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value.as_ref().to_owned())),
+        );
+        self
+    }
+
+    /// Adds a condition key that applies to this resource only.
+    pub(crate) fn key(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.keys.push((name, value.into()));
+        self
+    }
+
+    /// Sets the resource policy.
+    pub(crate) fn policy(self, policy: Option<&Document>) -> Self {
+        Self { policy: policy.cloned(), ..self }
+    }
+
+    /// Another resource with the same tags and keys, such as a deployment of a service.
+    pub(crate) fn part(&self, arn: impl Into<String>) -> Self {
+        Self { arn: arn.into(), ..self.clone() }
+    }
+}
+
+impl Default for Resource {
+    fn default() -> Self {
+        Self::any()
+    }
+}

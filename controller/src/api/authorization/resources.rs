@@ -1,0 +1,181 @@
+//! The resources that the declarations of several services name.
+//!
+//! Each is resolved by the function that the handlers use, so a policy sees one canonical ARN however the request spells
+//! it. A resource that does not exist has the ARN that it would have. A reference that the handler rejects is `*`.
+
+use berth_model::access::role_name;
+use berth_model::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use berth_model::core::tag::Tag;
+use berth_model::ec2::security_group::SecurityGroup;
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::view::name;
+use berth_model::secretsmanager::validate as secrets;
+use berth_model::ssm::validate::parameter as parameters;
+use berth_model::state::State;
+use berth_proto::ecs::v1 as ecs;
+
+use super::{Needs, Resource};
+
+/// The condition key with the ARN of the cluster.
+pub(crate) const CLUSTER: &str = "ecs:cluster";
+
+/// An ARN of this region and account.
+pub(crate) fn arn(service: &str, resource: impl std::fmt::Display, view: &State) -> String {
+    let scope = view.scope();
+    format!("arn:{}:{service}:{}:{}:{resource}", scope.partition, scope.region, scope.account)
+}
+
+/// The keys and values of ECS's tags.
+pub(crate) fn pairs(tags: &[ecs::Tag]) -> impl Iterator<Item = (&str, &str)> {
+    tags.iter().map(|tag| (tag.key(), tag.value()))
+}
+
+fn stored(tags: &[Tag]) -> impl Iterator<Item = (&str, &str)> {
+    tags.iter().map(|tag| (tag.key.as_str(), tag.value.as_str()))
+}
+
+/// The cluster that a request names, or `default`.
+pub(crate) fn cluster(reference: &str, view: &State) -> Resource {
+    let Ok(name) = name::cluster(Some(reference), view) else { return Resource::any() };
+    let tags = view.active_cluster(&name).into_iter().flat_map(|cluster| pairs(&cluster.spec.tags));
+    in_cluster(view.scope().cluster(&name), &name, view).tags(tags)
+}
+
+/// A resource of a cluster.
+pub(crate) fn in_cluster(arn: String, cluster: &ClusterName, view: &State) -> Resource {
+    Resource::new(arn).key(CLUSTER, view.scope().cluster(cluster))
+}
+
+/// The key of the service that a request names.
+pub(crate) fn service_key(cluster: &str, reference: &str, view: &State) -> Option<ServiceKey> {
+    name::service(reference, &name::cluster(Some(cluster), view).ok()?, view).ok()
+}
+
+pub(crate) fn service(cluster: &str, reference: &str, view: &State) -> Resource {
+    service_key(cluster, reference, view).map(|key| service_of(&key, view)).unwrap_or_default()
+}
+
+pub(crate) fn service_of(key: &ServiceKey, view: &State) -> Resource {
+    let tags = view.service(key).into_iter().flat_map(|service| pairs(&service.spec.tags));
+    let arn = view.scope().service(key);
+    in_cluster(arn.clone(), &key.cluster, view).key("ecs:service", arn).tags(tags)
+}
+
+/// The cluster and id of the task that a request names.
+pub(crate) fn task_id(cluster: &str, reference: &str, view: &State) -> Option<(ClusterName, TaskId)> {
+    let cluster = name::cluster(Some(cluster), view).ok()?;
+    let id = name::task(reference, &cluster, view).ok()?;
+    Some((cluster, id))
+}
+
+pub(crate) fn task(cluster: &str, reference: &str, view: &State) -> Resource {
+    task_id(cluster, reference, view).map(|(cluster, id)| task_of(&cluster, id, view)).unwrap_or_default()
+}
+
+/// A task's ARN does not say whose it is, so it also has the keys `ecs:service` and `ecs:task-definition`.
+pub(crate) fn task_of(cluster: &ClusterName, id: TaskId, view: &State) -> Resource {
+    let scope = view.scope();
+    let Some(task) = view.task(id) else { return in_cluster(scope.task(cluster, id), cluster, view) };
+    let resource = in_cluster(scope.task(&task.cluster, id), &task.cluster, view)
+        .key("ecs:task-definition", scope.task_definition(&task.definition))
+        .tags(stored(&task.tags));
+    match task.service() {
+        Some(service) => resource.key("ecs:service", scope.service(&service)),
+        None => resource,
+    }
+}
+
+pub(crate) fn instance(cluster: &str, reference: &str, view: &State) -> Resource {
+    let Ok(cluster) = name::cluster(Some(cluster), view) else { return Resource::any() };
+    name::instance(reference, &cluster, view).map(|id| instance_of(&cluster, id, view)).unwrap_or_default()
+}
+
+pub(crate) fn instance_of(cluster: &ClusterName, id: InstanceId, view: &State) -> Resource {
+    let found = view.instance(id);
+    let tags = found.into_iter().flat_map(|instance| pairs(&instance.spec.tags));
+    in_cluster(view.instance_arn(id, cluster), found.map_or(cluster, |it| &it.cluster), view).tags(tags)
+}
+
+/// The revision that `family`, `family:revision` or an ARN means.
+pub(crate) fn definition(reference: &str, view: &State) -> Resource {
+    if let Ok(Some(found)) = name::task_definition(reference, view) {
+        return definition_of(found, view);
+    }
+    match name::definition_reference(reference, view) {
+        Ok(name::DefinitionReference::Exactly(key)) => Resource::new(view.scope().task_definition(&key)),
+        Ok(name::DefinitionReference::Latest(family)) => any_revision(family.as_str(), view),
+        Err(_) => Resource::any(),
+    }
+}
+
+pub(crate) fn definition_of(definition: &TaskDefinition, view: &State) -> Resource {
+    Resource::new(view.scope().task_definition(&definition.key)).tags(stored(&definition.tags))
+}
+
+/// A revision of a family whose number is not known yet.
+pub(crate) fn any_revision(family: &str, view: &State) -> Resource {
+    Resource::new(arn("ecs", format_args!("task-definition/{family}:*"), view))
+}
+
+/// The role that a name or an ARN means.
+pub(crate) fn role(reference: &str, deployment: &State) -> Resource {
+    let name = role_name(reference);
+    match deployment.role(name) {
+        Some(role) => Resource::new(deployment.role_arn(role)).tags(&role.tags),
+        None => Resource::new(deployment.scope().role("/", name)),
+    }
+}
+
+/// The secret that a name, an ARN or a partial ARN means.
+pub(crate) fn secret(reference: &str, view: &State) -> Resource {
+    match secrets::find(reference, view) {
+        Ok(found) => {
+            Resource::new(secrets::arn(found, view.scope())).tags(&found.tags).policy(found.policy.as_ref())
+        }
+        Err(_) => {
+            let in_arn = reference.split_once(":secret:").filter(|(start, _)| start.starts_with("arn:"));
+            new_secret(in_arn.map_or(reference, |(_, name)| name), view)
+        }
+    }
+}
+
+/// A secret whose random suffix is not known yet.
+pub(crate) fn new_secret(name: &str, view: &State) -> Resource {
+    Resource::new(arn("secretsmanager", format_args!("secret:{name}-??????"), view))
+}
+
+/// The parameter that a name or an ARN means, with or without a version or label.
+pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
+    let selected = || parameters::find(reference.rsplit_once(':')?.0, view);
+    match parameters::find(reference, view).or_else(selected) {
+        Some(found) => Resource::new(view.scope().parameter(&found.name)).tags(&found.tags),
+        None => {
+            let in_arn = reference.split_once(":parameter/").filter(|(start, _)| start.starts_with("arn:"));
+            let name = in_arn.map_or(reference, |(_, name)| name);
+            Resource::new(view.scope().parameter(name.split(':').next().unwrap_or(name)))
+        }
+    }
+}
+
+/// A log group, or with `stream` one of its streams. As on AWS, the group's ARN ends with `:log-stream:`.
+pub(crate) fn log_stream(group: &str, stream: &str, view: &State) -> Resource {
+    let tags = view.log_group(group).into_iter().flat_map(|group| &group.tags);
+    Resource::new(format!("{}:log-stream:{stream}", view.scope().log_group(group))).tags(tags)
+}
+
+/// A security group that exists, or one whose id is not known.
+pub(crate) fn security_group(group: Option<&SecurityGroup>, view: &State) -> Resource {
+    let id = group.map_or("*", |group| &group.id);
+    let tags = group.into_iter().flat_map(|group| &group.tags);
+    Resource::new(arn("ec2", format_args!("security-group/{id}"), view)).tags(tags)
+}
+
+// === impl Needs ===
+
+impl Needs<'_> {
+    /// Sets `ecs:cluster` for the whole request.
+    pub(crate) fn in_cluster(&mut self, reference: &str) {
+        let name = name::cluster(Some(reference), self.view).ok();
+        self.optional_key(CLUSTER, name.map(|name| self.view.scope().cluster(&name)));
+    }
+}

@@ -1,0 +1,202 @@
+//! What a request needs because it makes containers run: their roles, their secrets and their access to the host.
+
+use std::collections::BTreeSet;
+
+use berth_model::access::role_name;
+use berth_model::core::id::Region;
+use berth_model::ecs::validate::task_definition::size;
+use berth_model::ecs::view::name;
+use berth_model::iam::access_key::Role;
+use berth_model::secretsmanager::validate::reference::Source;
+use berth_model::state::View;
+use berth_proto::ecs::v1 as ecs;
+
+use super::needs::Rule;
+use super::{Needs, Resource, resources};
+use crate::limits::AUTHORIZATION_CHECKS;
+
+/// The service principal under which tasks assume their roles.
+pub(super) const TASKS: &str = "ecs-tasks.amazonaws.com";
+
+/// A task definition, registered or not, with the overrides of a task.
+#[derive(Clone, Copy)]
+pub(crate) struct Workload<'a> {
+    pub(crate) definition: &'a ecs::TaskDefinition,
+    pub(crate) overrides: Option<&'a ecs::TaskOverride>,
+}
+
+// === impl Workload ===
+
+impl<'a> Workload<'a> {
+    pub(crate) fn of(definition: &'a ecs::TaskDefinition) -> Self {
+        Self { definition, overrides: None }
+    }
+
+    fn task_role(self) -> Option<&'a str> {
+        chosen(self.overrides.map(ecs::TaskOverride::task_role_arn), self.definition.task_role_arn())
+    }
+
+    pub(crate) fn execution_role(self) -> Option<&'a str> {
+        chosen(
+            self.overrides.map(ecs::TaskOverride::execution_role_arn),
+            self.definition.execution_role_arn(),
+        )
+    }
+
+    fn roles(self) -> impl Iterator<Item = &'a str> {
+        self.task_role().into_iter().chain(self.execution_role())
+    }
+
+    /// Everything that is fetched when its containers start.
+    fn sources(self) -> impl Iterator<Item = Source<'a>> {
+        let own = self.definition.container_definitions.iter().flat_map(|container| {
+            let options = container.log_configuration.iter().flat_map(|log| &log.secret_options);
+            let values = container.secrets.iter().chain(options).map(|it| Source::of_value(it.value_from()));
+            let registry = container.repository_credentials.iter().map(|it| it.credentials_parameter());
+            let files = container.docker_options.iter().flat_map(|options| &options.files);
+            let ids = files.flat_map(|file| &file.secret_ids).map(String::as_str);
+            let environment = container.environment_files.iter().map(|file| Source::of_file(file.value()));
+            values.chain(registry.chain(ids).map(Source::of_credentials)).chain(environment)
+        });
+        let changes = self.overrides.into_iter().flat_map(|overrides| &overrides.container_overrides);
+        own.chain(
+            changes.flat_map(|change| &change.environment_files).map(|file| Source::of_file(file.value())),
+        )
+    }
+
+    fn is_privileged(self) -> bool {
+        self.definition.container_definitions.iter().any(ecs::ContainerDefinition::privileged)
+    }
+
+    /// Whether its containers are less isolated from the host than Docker's defaults make them.
+    fn has_host_access(self) -> bool {
+        let definition = self.definition;
+        definition.network_mode() == ecs::NetworkMode::Host
+            || definition.pid_mode() == ecs::PidMode::Host
+            || definition.ipc_mode() == ecs::IpcMode::Host
+            || definition.volumes.iter().any(mounts_host)
+            || definition.container_definitions.iter().any(reaches_host)
+    }
+}
+
+fn chosen<'a>(overridden: Option<&'a str>, own: &'a str) -> Option<&'a str> {
+    overridden.into_iter().chain([own]).find(|role| !role.is_empty())
+}
+
+/// Driver options can bind any path of the host.
+fn mounts_host(volume: &ecs::Volume) -> bool {
+    volume.host.as_ref().is_some_and(|host| !host.source_path().is_empty())
+        || volume.docker_volume_configuration.as_ref().is_some_and(|docker| !docker.driver_opts.is_empty())
+}
+
+fn reaches_host(container: &ecs::ContainerDefinition) -> bool {
+    let weakens = |options: &[String]| options.iter().any(|option| !option.starts_with("no-new-privileges"));
+    let by_linux = |linux: &ecs::LinuxParameters| {
+        !linux.devices.is_empty() || linux.capabilities.as_ref().is_some_and(|it| !it.add.is_empty())
+    };
+    let by_docker = |docker: &ecs::DockerOptions| {
+        !docker.cap_add.is_empty()
+            || !docker.device_cgroup_rules.is_empty()
+            || weakens(&docker.security_options)
+            || docker.host_uts()
+            || docker.host_users()
+            || docker.host_cgroups()
+    };
+    container.privileged()
+        || weakens(&container.docker_security_options)
+        || container.linux_parameters.as_ref().is_some_and(by_linux)
+        || container.docker_options.as_ref().is_some_and(by_docker)
+}
+
+/// The action and the resource by which a source is read, as on ECS.
+pub(super) fn read_of(source: &Source<'_>, home: &View, deployment: &View) -> (&'static str, Resource) {
+    match source {
+        Source::Secret(id) => {
+            ("secretsmanager:GetSecretValue", resources::secret(id, &deployment.where_is(id, home)))
+        }
+        Source::Parameter(id) => {
+            ("ssm:GetParameters", resources::parameter(id, &deployment.where_is(id, home)))
+        }
+        Source::Object(arn) => ("s3:GetObject", Resource::new(*arn)),
+    }
+}
+
+// === impl Needs ===
+
+impl Needs<'_> {
+    /// The request runs a registered task definition. The handler rejects one that does not exist.
+    pub(crate) fn run_definition(&mut self, reference: &str, overrides: Option<&ecs::TaskOverride>) {
+        let view = self.view;
+        self.key("ecs:task-definition", resources::definition(reference, view).arn);
+        if let Ok(Some(found)) = name::task_definition(reference, view) {
+            self.run(Workload { definition: &found.definition, overrides });
+        }
+    }
+
+    /// The request registers or runs a workload.
+    ///
+    /// The caller must be allowed to pass its roles. Without an execution role, the caller must itself be allowed to read
+    /// its secrets.
+    pub(crate) fn run(&mut self, workload: Workload<'_>) {
+        self.key("ecs:privileged", workload.is_privileged());
+        self.optional_key("ecs:task-cpu", size::cpu_units(workload.definition.cpu()).ok());
+        self.optional_key("ecs:task-memory", size::memory_mib(workload.definition.memory()).ok());
+        self.key("berth:host-access", workload.has_host_access());
+        let shared = workload.definition.volumes.iter().filter(|volume| {
+            let docker = volume.docker_volume_configuration.as_ref();
+            docker.is_some_and(|docker| docker.scope() == ecs::Scope::Shared)
+        });
+        self.keys("berth:shared-volumes", shared.map(ecs::Volume::name));
+        for role in workload.roles() {
+            let resource = resources::role(role, self.deployment).key("iam:PassedToService", TASKS);
+            self.push("iam:PassRole", resource, Rule::PassToTasks(role_name(role).to_owned()));
+        }
+        if self.principal.role != Role::Admin && workload.execution_role().is_none() {
+            for source in workload.sources().take(AUTHORIZATION_CHECKS + 1) {
+                let (action, resource) = read_of(&source, self.view, self.deployment);
+                self.push(action, resource, Rule::Delegated);
+            }
+        }
+        self.confine(workload);
+    }
+
+    /// If the caller is a task whose role has no policy, the workload must not have anything that the task lacks.
+    pub(crate) fn confine(&mut self, workload: Workload<'_>) {
+        let Some(caller) = &self.principal.task else { return };
+        let (view, deployment) = (self.view, self.deployment);
+        let home = deployment.in_region(caller.region.as_deref().map(Region::new).as_ref());
+        let task = caller.task_id.parse().ok().and_then(|id| home.task(id));
+        let definition = task.and_then(|task| home.task_definition(&task.definition));
+        let unknown = ecs::TaskDefinition::default();
+        let own = Workload {
+            definition: definition.map_or(&unknown, |definition| &*definition.definition),
+            overrides: task.and_then(|task| task.overrides.as_deref()),
+        };
+        let is_other = |role: Option<&str>, own: Option<&str>| role.map(role_name) != own.map(role_name);
+        let roles =
+            [(workload.task_role(), own.task_role()), (workload.execution_role(), own.execution_role())];
+        for role in roles.into_iter().filter_map(|(role, own)| role.filter(|_| is_other(role, own))) {
+            self.push("iam:PassRole", resources::role(role, deployment), Rule::Foreign("use other roles"));
+        }
+        let readable: BTreeSet<String> =
+            own.sources().map(|it| read_of(&it, &home, deployment).1.arn).collect();
+        for source in workload.sources().take(AUTHORIZATION_CHECKS + 1) {
+            let (action, resource) = read_of(&source, view, deployment);
+            if !readable.contains(&resource.arn) {
+                self.push(
+                    action,
+                    resource,
+                    Rule::Foreign("use secrets that its own task definition does not use"),
+                );
+            }
+        }
+        if workload.has_host_access() && !own.has_host_access() {
+            let action = format!("ecs:{}", self.operation());
+            self.push(
+                &action,
+                Resource::any(),
+                Rule::Foreign("use a task definition with access to the host"),
+            );
+        }
+    }
+}

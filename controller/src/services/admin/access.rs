@@ -1,0 +1,32 @@
+//! DescribeAccessMode and UpdateAccessMode: the handlers.
+
+use berth_model::access::validate;
+use berth_proto::admin::v1 as pb;
+use berth_proto::admin::v1::access_server::Access;
+use tonic::Request;
+
+use crate::api::auth::Principal;
+use crate::api::authorization::has_administrator_rights;
+use crate::api::handlers::{Answer, Handlers};
+
+impl Access for Handlers {
+    async fn describe_access_mode(
+        &self,
+        request: Request<pb::DescribeAccessModeRequest>,
+    ) -> Answer<pb::AccessMode> {
+        let principal = request.extensions().get::<Principal>().cloned();
+        self.read(request, |_, view| {
+            let sees_roles = principal.is_some_and(|principal| has_administrator_rights(&principal, view));
+            Ok(if sees_roles { validate::describe(view) } else { validate::summary(view) })
+        })
+        .await
+    }
+
+    async fn update_access_mode(
+        &self,
+        request: Request<pb::UpdateAccessModeRequest>,
+    ) -> Answer<pb::AccessMode> {
+        let update = |request: &_, view: &_, _: &mut _| validate::update(request, view);
+        self.change(request, update, |(), view| Ok(validate::describe(view))).await
+    }
+}

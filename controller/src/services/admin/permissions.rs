@@ -1,0 +1,148 @@
+//! What each operation of the administration API needs of its caller.
+
+use berth_model::core::id::Region;
+use berth_model::ecs::validate::execute_command;
+use berth_model::ecs::validate::service_deployment::roll_back_target;
+use berth_proto::admin::v1 as pb;
+use berth_proto::admin::v1::conduit_request::Message;
+use berth_proto::agent::v1::conduit_target::Target;
+use berth_proto::ecs::v1::LogDriver;
+
+use crate::api::authorization::resources::{self, security_group};
+use crate::api::authorization::{Needs, Operations, Resource, Workload, declare};
+
+const EXECUTE_COMMAND: &str = "ecs:ExecuteCommand";
+
+/// An operation that does what an AWS operation does also needs that operation's action.
+pub(super) fn declare(operations: &mut Operations) {
+    operations.any_caller(&["DescribeAccessMode", "WhoAmI"]);
+    operations.administrator(&["UpdateAccessMode"]);
+    operations.any_resource(&["ListControllers", "RemoveController", "ListReconcilers", "SaveBackup"]);
+    operations.any_resource(&["ListAccessKeys"]);
+    operations.administrator(&["CreateAccessKey", "UpdateAccessKey", "DeleteAccessKey"]);
+    declare!(operations, RollBackServiceRequest, |request, needs| roll_back(request, needs));
+    declare!(operations, WatchEventsRequest, |request, needs| watch(request, needs));
+    declare!(operations, ReadLogsRequest, |request, needs| read_logs(request, needs));
+    declare!(operations, ReadUsageRequest, |request, needs| {
+        both("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, needs.view), needs);
+    });
+    declare!(operations, DescribeLoadRequest, |request, needs| {
+        needs.on(resources::cluster(&request.cluster, needs.view));
+    });
+    declare!(operations, DescribeNamesRequest, |request, needs| needs.in_cluster(&request.cluster));
+    operations.add::<pb::ConduitRequest>("OpenConduit", |request, needs| {
+        if let Some(Message::Start(start)) = &request.message {
+            open_conduit(start, needs);
+        }
+    });
+    security_groups(operations);
+}
+
+fn security_groups(operations: &mut Operations) {
+    declare!(operations, DescribeSecurityGroupsRequest, |_, needs| {
+        both("ec2:DescribeSecurityGroups", Resource::any(), needs);
+    });
+    declare!(operations, CreateSecurityGroupRequest, |_, needs| {
+        both("ec2:CreateSecurityGroup", security_group(None, needs.view), needs);
+    });
+    declare!(operations, DeleteSecurityGroupRequest, |request, needs| {
+        let group = security_group(needs.view.security_group(&request.group), needs.view);
+        both("ec2:DeleteSecurityGroup", group, needs);
+    });
+    declare!(operations, ChangeSecurityGroupRequest, |request, needs| {
+        let group = security_group(needs.view.security_group(&request.group), needs.view);
+        needs.on(group.clone());
+        for (action, rules) in [
+            ("ec2:AuthorizeSecurityGroupIngress", &request.authorize_ingress),
+            ("ec2:AuthorizeSecurityGroupEgress", &request.authorize_egress),
+            ("ec2:RevokeSecurityGroupIngress", &request.revoke_ingress),
+            ("ec2:RevokeSecurityGroupEgress", &request.revoke_egress),
+        ] {
+            if !rules.is_empty() {
+                needs.also(action, group.clone());
+            }
+        }
+    });
+}
+
+fn both(equivalent: &str, resource: Resource, needs: &mut Needs<'_>) {
+    needs.on(resource.clone());
+    needs.also(equivalent, resource);
+}
+
+fn roll_back(request: &pb::RollBackServiceRequest, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    let Some(key) = resources::service_key(&request.cluster, &request.service, view) else { return };
+    needs.in_cluster(&request.cluster);
+    both("ecs:UpdateService", resources::service_of(&key, view), needs);
+    let revision = Some(request.service_revision.as_str());
+    let target = view.service(&key).and_then(|service| roll_back_target(service, revision, view).ok());
+    if let Some(found) = target.and_then(|target| view.task_definition(&target.task_definition)) {
+        needs.key("ecs:task-definition", view.scope().task_definition(&found.key));
+        needs.run(Workload::of(&found.definition));
+    }
+}
+
+/// Without a service the stream has the events of all, so the caller must be allowed to describe all.
+fn watch(request: &pb::WatchEventsRequest, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    if request.cluster.is_empty() {
+        both("ecs:DescribeServices", Resource::any(), needs);
+    } else if request.service.is_empty() {
+        let cluster = resources::cluster(&request.cluster, view);
+        let services = format!("{}/*", cluster.arn.replacen(":cluster/", ":service/", 1));
+        needs.in_cluster(&request.cluster);
+        needs.on(cluster);
+        needs.also("ecs:DescribeServices", Resource::new(services));
+    } else {
+        both("ecs:DescribeServices", resources::service(&request.cluster, &request.service, view), needs);
+    }
+}
+
+fn read_logs(request: &pb::ReadLogsRequest, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    needs.in_cluster(&request.cluster);
+    both("ecs:DescribeTasks", resources::task(&request.cluster, &request.task, view), needs);
+    let Ok(task) = super::logs::find(&request.cluster, &request.task, view) else { return };
+    let Some(definition) = view.task_definition(&task.definition) else { return };
+    for container in definition.definition.container_definitions.iter() {
+        let name = container.name();
+        let log = container.log_configuration.as_ref().filter(|log| log.log_driver() == LogDriver::Awslogs);
+        let Some(log) = log.filter(|_| request.container.is_empty() || request.container == name) else {
+            continue;
+        };
+        let option = |name: &str| log.options.get(name).filter(|value| !value.is_empty());
+        let Some(group) = option("awslogs-group") else { continue };
+        let stream = option("awslogs-stream-prefix").map(|prefix| format!("{prefix}/{name}/{}", task.id));
+        let region = option("awslogs-region").map(|region| Region::new(region));
+        let there = needs.deployment.in_region(region.as_ref());
+        // A region that is not served, or has no such group, leaves the group in the task's own.
+        let home = if there.log_group(group).is_some() && region.is_some() { &there } else { view };
+        needs.also("logs:GetLogEvents", resources::log_stream(group, stream.as_deref().unwrap_or("*"), home));
+    }
+}
+
+fn open_conduit(start: &pb::ConduitStart, needs: &mut Needs<'_>) {
+    let container = execute_command::container(&start.cluster, &start.task, &start.container, needs.view);
+    let mut task = resources::task(&start.cluster, &start.task, needs.view);
+    needs.in_cluster(&start.cluster);
+    needs.key("ecs:task", &task.arn);
+    if let Some(container) = container {
+        task = task.key("ecs:container-name", container);
+    }
+    let is_port = matches!(start.target.as_ref().and_then(|it| it.target.as_ref()), Some(Target::Dial(_)));
+    // A Session Manager session was granted for an AWS operation, which needs nothing of Berth's own.
+    let action = needs.granted_by.unwrap_or(if is_port { "ssm:StartSession" } else { EXECUTE_COMMAND });
+    if needs.granted_by.is_some() {
+        needs.nothing();
+    } else {
+        needs.on(task.clone());
+    }
+    needs.also(action, task.clone());
+    if action == EXECUTE_COMMAND {
+        needs.also(action, task.part(resources::cluster(&start.cluster, needs.view).arn));
+    }
+    if start.force {
+        needs.also("berth:ForceExec", task);
+    }
+}

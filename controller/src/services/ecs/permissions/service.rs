@@ -1,0 +1,220 @@
+//! What the operations on services, their deployments and their task sets need of their caller.
+
+use berth_model::core::id::ServiceKey;
+use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::ecs::validate::service_deployment;
+use berth_model::state::State;
+use berth_proto::AwsName as _;
+use berth_proto::ecs::v1 as pb;
+
+use super::{create, launch_keys};
+use crate::api::authorization::{Needs, Operations, Resource, Workload, declare, resources};
+
+pub(super) fn declare(operations: &mut Operations) {
+    declare!(operations, CreateServiceRequest, |request, needs| {
+        needs.in_cluster(request.cluster());
+        create(
+            resources::service(request.cluster(), request.service_name(), needs.view),
+            &request.tags,
+            needs,
+        );
+        launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
+        connect_keys(request.service_connect_configuration.as_ref(), needs);
+        needs.key("ecs:enable-execute-command", request.enable_execute_command());
+        needs.key("ecs:enable-ecs-managed-tags", request.enable_ecs_managed_tags());
+        needs.key("ecs:enable-ebs-volumes", !request.volume_configurations.is_empty());
+        needs.optional_key(
+            "ecs:propagate-tags",
+            request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
+        );
+        needs.run_definition(request.task_definition(), None);
+    });
+    declare!(operations, UpdateServiceRequest, |request, needs| update(request, needs));
+    declare!(
+        operations,
+        DeleteServiceRequest | ListServiceDeploymentsRequest | UpdateServicePrimaryTaskSetRequest,
+        |request, needs| {
+            needs.in_cluster(request.cluster());
+            needs.on(resources::service(request.cluster(), request.service(), needs.view));
+        }
+    );
+    declare!(operations, DescribeServicesRequest, |request, needs| {
+        let view = needs.view;
+        needs.in_cluster(request.cluster());
+        needs.on_each(&request.services, |service| resources::service(request.cluster(), service, view));
+    });
+    declare!(operations, ListServicesRequest, |request, needs| needs.in_cluster(request.cluster()));
+    declare!(operations, ListServicesByNamespaceRequest, |request, needs| {
+        needs.key("ecs:namespace", namespace(request.namespace(), needs.view));
+    });
+    deployments(operations);
+    task_sets(operations);
+    express(operations);
+}
+
+fn update(request: &pb::UpdateServiceRequest, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    needs.in_cluster(request.cluster());
+    needs.on(resources::service(request.cluster(), request.service(), view));
+    let strategy = request.capacity_provider_strategy.as_ref().map(|list| list.items.as_slice());
+    launch_keys(strategy.unwrap_or_default(), request.network_configuration.as_ref(), needs);
+    connect_keys(request.service_connect_configuration.as_ref(), needs);
+    needs.optional_key("ecs:enable-execute-command", request.enable_execute_command);
+    needs.optional_key("ecs:enable-ecs-managed-tags", request.enable_ecs_managed_tags);
+    needs.optional_key(
+        "ecs:enable-ebs-volumes",
+        request.volume_configurations.as_ref().map(|it| !it.items.is_empty()),
+    );
+    needs.optional_key(
+        "ecs:propagate-tags",
+        request.propagate_tags.map(|_| request.propagate_tags().aws_name()),
+    );
+    if request.task_definition.is_none() {
+        return;
+    }
+    needs.run_definition(request.task_definition(), None);
+    let key = resources::service_key(request.cluster(), request.service(), view);
+    // A task without a policy may scale another service, but not put its own code behind that service's name.
+    if let Some(current) = key.and_then(|key| current(&key, view)) {
+        needs.confine(Workload::of(&current.definition));
+    }
+}
+
+/// Stopping a deployment returns to a revision that the service is running or last ran, so no role is passed.
+fn deployments(operations: &mut Operations) {
+    declare!(operations, DescribeServiceDeploymentsRequest, |request, needs| {
+        parts("service-deployment", &request.service_deployment_arns, needs);
+    });
+    declare!(operations, DescribeServiceRevisionsRequest, |request, needs| {
+        parts("service-revision", &request.service_revision_arns, needs);
+    });
+    declare!(
+        operations,
+        StopServiceDeploymentRequest | ContinueServiceDeploymentRequest,
+        |request, needs| {
+            parts("service-deployment", &[request.service_deployment_arn().to_owned()], needs);
+        }
+    );
+}
+
+fn task_sets(operations: &mut Operations) {
+    declare!(operations, CreateTaskSetRequest, |request, needs| {
+        create(task_set(request.cluster(), request.service(), needs), &request.tags, needs);
+        launch_keys(&request.capacity_provider_strategy, request.network_configuration.as_ref(), needs);
+        needs.run_definition(request.task_definition(), None);
+    });
+    declare!(
+        operations,
+        DescribeTaskSetsRequest | UpdateTaskSetRequest | DeleteTaskSetRequest,
+        |request, needs| {
+            let resource = task_set(request.cluster(), request.service(), needs);
+            needs.on(resource);
+        }
+    );
+}
+
+fn express(operations: &mut Operations) {
+    declare!(operations, CreateExpressGatewayServiceRequest, |request, needs| {
+        let name = Some(request.service_name()).filter(|name| !name.is_empty()).unwrap_or("express-");
+        needs.in_cluster(request.cluster());
+        create(resources::service(request.cluster(), name, needs.view), &request.tags, needs);
+        if let Some(reference) = &request.task_definition_arn {
+            return needs.run_definition(reference, None);
+        }
+        let own = pb::TaskDefinition {
+            task_role_arn: request.task_role_arn.clone(),
+            execution_role_arn: request.execution_role_arn.clone(),
+            container_definitions: request.primary_container.iter().map(container).collect(),
+            ..pb::TaskDefinition::default()
+        };
+        register(resources::service_key(request.cluster(), name, needs.view).as_ref(), &own, needs);
+    });
+    declare!(operations, UpdateExpressGatewayServiceRequest, |request, needs| {
+        let (view, key) = (needs.view, express_service(request.service_arn(), needs));
+        if let Some(reference) = &request.task_definition_arn {
+            return needs.run_definition(reference, None);
+        }
+        let Some(current) = key.as_ref().and_then(|key| current(key, view)) else { return };
+        let mut own = current.definition.to_owned_message();
+        own.task_role_arn = request.task_role_arn.clone().or(own.task_role_arn);
+        own.execution_role_arn = request.execution_role_arn.clone().or(own.execution_role_arn);
+        if let Some(primary) = &request.primary_container {
+            own.container_definitions = vec![container(primary)];
+        }
+        register(key.as_ref(), &own, needs);
+    });
+    declare!(
+        operations,
+        DescribeExpressGatewayServiceRequest | DeleteExpressGatewayServiceRequest,
+        |request, needs| {
+            express_service(request.service_arn(), needs);
+        }
+    );
+}
+
+/// An Express service registers its own task definition, in a family that another service may use.
+fn register(service: Option<&ServiceKey>, definition: &pb::TaskDefinition, needs: &mut Needs<'_>) {
+    if let Some(ServiceKey { cluster, name }) = service {
+        needs.also(
+            "ecs:RegisterTaskDefinition",
+            resources::any_revision(&format!("{cluster}-{name}"), needs.view),
+        );
+    }
+    needs.run(Workload::of(definition));
+}
+
+fn container(primary: &pb::ExpressGatewayContainer) -> pb::ContainerDefinition {
+    let credentials = primary.repository_credentials.as_ref().map(|it| it.credentials_parameter.clone());
+    pb::ContainerDefinition {
+        secrets: primary.secrets.clone(),
+        repository_credentials: credentials
+            .map(|credentials_parameter| pb::RepositoryCredentials { credentials_parameter }),
+        ..pb::ContainerDefinition::default()
+    }
+}
+
+/// The operation's action on the service with this ARN.
+fn express_service(arn: &str, needs: &mut Needs<'_>) -> Option<ServiceKey> {
+    let cluster = arn.rsplit('/').nth(1)?;
+    let key = resources::service_key(cluster, arn, needs.view)?;
+    needs.in_cluster(cluster);
+    needs.on(resources::service_of(&key, needs.view));
+    Some(key)
+}
+
+/// Deployments or revisions. Each is checked with its service.
+fn parts(kind: &str, arns: &[String], needs: &mut Needs<'_>) {
+    let view = needs.view;
+    let service = |arn: &str| {
+        let (key, id) = service_deployment::parts(kind, arn, view).ok()?;
+        let own = resources::arn("ecs", format_args!("{kind}/{}/{}/{id}", key.cluster, key.name), view);
+        Some((resources::service_of(&key, view), own))
+    };
+    needs.on_each(arns, |arn| service(arn).map(|(service, _)| service).unwrap_or_default());
+    needs.on_each(arns, |arn| service(arn).map(|(service, own)| service.part(own)).unwrap_or_default());
+}
+
+/// Any task set of a service.
+fn task_set(cluster: &str, service: &str, needs: &mut Needs<'_>) -> Resource {
+    let view = needs.view;
+    needs.in_cluster(cluster);
+    let Some(key) = resources::service_key(cluster, service, view) else { return Resource::any() };
+    let arn = resources::arn("ecs", format_args!("task-set/{}/{}/*", key.cluster, key.name), view);
+    resources::service_of(&key, view).part(arn)
+}
+
+fn current<'a>(key: &ServiceKey, view: &'a State) -> Option<&'a TaskDefinition> {
+    view.task_definition(&view.service(key)?.task_definition).map(AsRef::as_ref)
+}
+
+fn connect_keys(connect: Option<&pb::ServiceConnectConfiguration>, needs: &mut Needs<'_>) {
+    let Some(connect) = connect else { return };
+    needs.key("ecs:enable-service-connect", connect.enabled());
+    needs.optional_key("ecs:namespace", connect.namespace.as_deref().map(|it| namespace(it, needs.view)));
+}
+
+/// The ARN of a namespace that is given by name or ARN.
+fn namespace(reference: &str, view: &State) -> String {
+    let found = view.discovery().namespaces().find(|namespace| namespace.name == reference);
+    found.map_or_else(|| reference.to_owned(), |namespace| namespace.arn(view.scope()))
+}

@@ -1,0 +1,105 @@
+//! What each operation of Elastic Load Balancing needs of its caller.
+
+use berth_model::elbv2::validate::tag;
+use berth_model::state::State;
+use berth_proto::elb::v2 as pb;
+
+use crate::api::authorization::{Needs, Operations, Resource, declare};
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.prefix("elasticloadbalancing");
+    operations.any_resource(&[
+        "DescribeAccountLimits",
+        "DescribeListenerAttributes",
+        "DescribeListenerCertificates",
+        "DescribeListeners",
+        "DescribeLoadBalancerAttributes",
+        "DescribeLoadBalancers",
+        "DescribeRules",
+        "DescribeSSLPolicies",
+        "DescribeTags",
+        "DescribeTargetGroupAttributes",
+        "DescribeTargetGroups",
+        "DescribeTargetHealth",
+    ]);
+    creations(operations);
+    declare!(
+        operations,
+        DeleteLoadBalancerRequest
+            | ModifyLoadBalancerAttributesRequest
+            | SetSubnetsRequest
+            | SetSecurityGroupsRequest
+            | SetIpAddressTypeRequest,
+        |request, needs| needs.on(resource(request.load_balancer_arn(), needs.view))
+    );
+    declare!(
+        operations,
+        ModifyListenerRequest
+            | DeleteListenerRequest
+            | ModifyListenerAttributesRequest
+            | AddListenerCertificatesRequest
+            | RemoveListenerCertificatesRequest,
+        |request, needs| needs.on(resource(request.listener_arn(), needs.view))
+    );
+    declare!(
+        operations,
+        ModifyTargetGroupRequest
+            | DeleteTargetGroupRequest
+            | ModifyTargetGroupAttributesRequest
+            | RegisterTargetsRequest
+            | DeregisterTargetsRequest,
+        |request, needs| needs.on(resource(request.target_group_arn(), needs.view))
+    );
+    declare!(operations, ModifyRuleRequest | DeleteRuleRequest, |request, needs| {
+        needs.on(resource(request.rule_arn(), needs.view));
+    });
+    declare!(operations, SetRulePrioritiesRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.rule_priorities, |pair| resource(pair.rule_arn(), view));
+    });
+    declare!(operations, AddTagsRequest, |request, needs| {
+        let view = needs.view;
+        request_tags(&request.tags, needs);
+        needs.on_each(&request.resource_arns, |arn| resource(arn, view));
+    });
+    declare!(operations, RemoveTagsRequest, |request, needs| {
+        let view = needs.view;
+        needs.tag_keys(&request.tag_keys);
+        needs.on_each(&request.resource_arns, |arn| resource(arn, view));
+    });
+}
+
+fn creations(operations: &mut Operations) {
+    declare!(operations, CreateLoadBalancerRequest, |request, needs| {
+        let family = if request.r#type() == "network" { "net" } else { "app" };
+        request_tags(&request.tags, needs);
+        needs.optional_key("elasticloadbalancing:Scheme", request.scheme.as_ref());
+        needs.keys("elasticloadbalancing:SecurityGroup", &request.security_groups);
+        needs.on(Resource::new(
+            needs.view.scope().elb(format_args!("loadbalancer/{family}/{}/*", request.name())),
+        ));
+    });
+    declare!(operations, CreateTargetGroupRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(Resource::new(needs.view.scope().elb(format_args!("targetgroup/{}/*", request.name()))));
+    });
+    declare!(operations, CreateListenerRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.optional_key("elasticloadbalancing:ListenerProtocol", request.protocol.as_ref());
+        needs.on(resource(request.load_balancer_arn(), needs.view));
+    });
+    declare!(operations, CreateRuleRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(resource(request.listener_arn(), needs.view));
+    });
+}
+
+/// Handlers accept only the exact ARN.
+fn resource(arn: &str, view: &State) -> Resource {
+    let found = tag::describe(&[arn.to_owned()], view).unwrap_or_default();
+    Resource::new(arn).tags(found.iter().flat_map(|one| &one.tags).map(|tag| (tag.key(), tag.value())))
+}
+
+fn request_tags(tags: &[pb::Tag], needs: &mut Needs<'_>) {
+    needs.request_tags(tags.iter().map(|tag| (tag.key(), tag.value())));
+}

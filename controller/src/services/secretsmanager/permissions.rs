@@ -1,0 +1,69 @@
+//! What each operation of Secrets Manager needs of its caller.
+
+use berth_model::secretsmanager::validate;
+use berth_proto::secretsmanager::v1 as pb;
+
+use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.prefix("secretsmanager");
+    operations.any_resource(&["ListSecrets", "GetRandomPassword"]);
+    declare!(operations, CreateSecretRequest, |request, needs| {
+        needs.key("secretsmanager:Name", request.name());
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        needs.on(resources::new_secret(request.name(), needs.view));
+    });
+    declare!(operations, GetSecretValueRequest, |request, needs| {
+        needs.optional_key("secretsmanager:VersionId", request.version_id.as_ref());
+        needs.optional_key("secretsmanager:VersionStage", request.version_stage.as_ref());
+        secret(request.secret_id(), needs);
+    });
+    declare!(operations, BatchGetSecretValueRequest, |request, needs| {
+        if !request.filters.is_empty() {
+            needs.also("secretsmanager:ListSecrets", Resource::any());
+        }
+        for id in validate::batch(request, needs.view).map(|page| page.items).unwrap_or_default() {
+            needs.also("secretsmanager:GetSecretValue", resources::secret(&id, needs.view));
+        }
+    });
+    declare!(operations, DeleteSecretRequest, |request, needs| {
+        needs
+            .optional_key("secretsmanager:ForceDeleteWithoutRecovery", request.force_delete_without_recovery);
+        secret(request.secret_id(), needs);
+    });
+    declare!(
+        operations,
+        PutSecretValueRequest
+            | UpdateSecretRequest
+            | DescribeSecretRequest
+            | ListSecretVersionIdsRequest
+            | UpdateSecretVersionStageRequest
+            | RestoreSecretRequest
+            | GetResourcePolicyRequest
+            | DeleteResourcePolicyRequest,
+        |request, needs| secret(request.secret_id(), needs)
+    );
+    declare!(operations, PutResourcePolicyRequest, |request, needs| {
+        needs.optional_key("secretsmanager:BlockPublicPolicy", request.block_public_policy);
+        secret(request.secret_id(), needs);
+    });
+    declare!(operations, ValidateResourcePolicyRequest, |request, needs| {
+        if let Some(reference) = &request.secret_id {
+            secret(reference, needs);
+        }
+    });
+    declare!(operations, TagResourceRequest, |request, needs| {
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        secret(request.secret_id(), needs);
+    });
+    declare!(operations, UntagResourceRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        secret(request.secret_id(), needs);
+    });
+}
+
+fn secret(reference: &str, needs: &mut Needs<'_>) {
+    let resource = resources::secret(reference, needs.view);
+    needs.key("secretsmanager:SecretId", &resource.arn);
+    needs.on(resource);
+}

@@ -1,0 +1,26 @@
+//! What each operation of STS needs of its caller.
+
+use berth_proto::sts::v1 as pb;
+
+use crate::api::authorization::{Operations, declare};
+
+/// AssumeRoleWithWebIdentity has no principal: its handler checks the role's trust policy.
+pub(super) fn declare(operations: &mut Operations) {
+    operations.prefix("sts");
+    operations.any_caller(&["GetCallerIdentity", "GetSessionToken"]);
+    declare!(operations, AssumeRoleRequest, |request, needs| {
+        needs.key("sts:RoleSessionName", request.role_session_name());
+        needs.optional_key("sts:ExternalId", request.external_id.as_ref());
+        needs.optional_key("sts:SourceIdentity", request.source_identity.as_ref());
+        needs.keys("sts:TransitiveTagKeys", &request.transitive_tag_keys);
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        needs.assume("sts:AssumeRole", request.role_arn());
+        let caller = needs.principal.assumed();
+        if !request.tags.is_empty() || caller.is_some_and(|it| !it.transitive_tag_keys.is_empty()) {
+            needs.assume("sts:TagSession", request.role_arn());
+        }
+        if request.source_identity.is_some() || caller.is_some_and(|it| it.source_identity.is_some()) {
+            needs.assume("sts:SetSourceIdentity", request.role_arn());
+        }
+    });
+}

@@ -1,0 +1,158 @@
+//! A role session as a request describes it: its name, duration, policies and tags.
+
+use berth_model::access::{self, Mode};
+use berth_model::core::arn::{Scope, fnv128};
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::tag;
+use berth_model::iam::policy::{Document, Kind};
+use berth_model::state::State;
+use berth_proto::ecs::v1::Tag;
+use berth_proto::sts::v1 as pb;
+
+use crate::api::auth::Assumed;
+use crate::api::error::Error;
+
+/// Source: STS API, `AssumeRole.DurationSeconds`.
+const LEAST_SECONDS: i32 = 900;
+const MOST_SECONDS: i32 = 43_200;
+/// Also the maximum of a chained session.
+const DEFAULT_SECONDS: i32 = 3_600;
+/// Characters. Source: STS API, `AssumeRole.RoleSessionName` and `SourceIdentity`.
+const NAME: std::ops::RangeInclusive<usize> = 2..=64;
+/// Source: STS API, `AssumeRole.PolicyArns`.
+const POLICY_ARNS: usize = 10;
+/// Bytes of the inline policy and the ARNs together, and of the tags. They travel in every request's token.
+const PACKED_BYTES: usize = 2_048;
+
+/// A session of the role with this ARN. An administrator can assume a role that is not in IAM: task definitions name such.
+pub(super) fn new(role_arn: &str, session: &str, view: &State) -> Result<Assumed, Error> {
+    let here = view.scope().role("/", "");
+    let name = role_arn.strip_prefix(here.as_str()).map(access::role_name).filter(|name| !name.is_empty());
+    let name = name.ok_or_else(|| {
+        ApiError::invalid(format!("{role_arn} is invalid: a role of this account is {here}NAME"))
+    })?;
+    check_name("roleSessionName", session)?;
+    Ok(Assumed {
+        role: name.to_owned(),
+        role_id: view.role(name).map(|role| role.id.clone()),
+        session: session.to_owned(),
+        is_restricted: view.role_mode(name) == Mode::Enforced,
+        ..Assumed::default()
+    })
+}
+
+/// Adds the session policies.
+pub(super) fn limit(
+    assumed: &mut Assumed,
+    policy: Option<&str>,
+    arns: &[pb::PolicyDescriptor],
+    view: &State,
+) -> Result<(), Error> {
+    if policy.is_none() && arns.is_empty() {
+        return Ok(());
+    }
+    if view.level() < access::LEVEL {
+        let text = "Session policies are not supported until every controller is upgraded.";
+        return Err(ApiError::new(Exception::UnsupportedFeature, text).into());
+    }
+    let bytes = policy.map_or(0, str::len) + arns.iter().map(|one| one.arn().len()).sum::<usize>();
+    if arns.len() > POLICY_ARNS || bytes > PACKED_BYTES {
+        let text = format!(
+            "A session can have {POLICY_ARNS} PolicyArns, and {PACKED_BYTES} bytes of Policy and PolicyArns."
+        );
+        return Err(ApiError::invalid(text).into());
+    }
+    if let Some(policy) = policy {
+        Document::parse(policy, Kind::Identity).map_err(ApiError::from)?;
+    }
+    if let Some(missing) = arns.iter().find(|one| view.managed_policy(one.arn()).is_none()) {
+        let text = format!("The policy {} does not exist.", missing.arn());
+        return Err(ApiError::new(Exception::MalformedPolicyDocument, text).into());
+    }
+    assumed.policy = policy.map(str::to_owned);
+    assumed.policy_arns = arns.iter().map(|one| one.arn().to_owned()).collect();
+    Ok(())
+}
+
+/// Adds the session tags and the source identity, with those that it inherits from the caller's session.
+pub(super) fn tag(
+    assumed: &mut Assumed,
+    request: &pb::AssumeRoleRequest,
+    caller: Option<&Assumed>,
+) -> Result<(), Error> {
+    if let Some(caller) = caller {
+        let is_transitive =
+            |key: &str| caller.transitive_tag_keys.iter().any(|one| one.eq_ignore_ascii_case(key));
+        assumed.tags = caller.tags.clone();
+        assumed.tags.retain(|key, _| is_transitive(key));
+        assumed.source_identity.clone_from(&caller.source_identity);
+    }
+    assumed.transitive_tag_keys = assumed.tags.keys().cloned().collect();
+    let given: Vec<Tag> =
+        request.tags.iter().map(|it| Tag { key: it.key.clone(), value: it.value.clone() }).collect();
+    for given in tag::parse(&given)? {
+        if assumed.tags.keys().any(|key| key.to_lowercase() == given.key.to_lowercase()) {
+            return Err(ApiError::invalid(format!("The session tag {} is already set.", given.key)).into());
+        }
+        if request.transitive_tag_keys.iter().any(|key| key.eq_ignore_ascii_case(&given.key)) {
+            assumed.transitive_tag_keys.push(given.key.clone());
+        }
+        assumed.tags.insert(given.key, given.value);
+    }
+    if assumed.tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > PACKED_BYTES {
+        return Err(ApiError::invalid(format!("A session can have {PACKED_BYTES} bytes of tags.")).into());
+    }
+    if let Some(source) = &request.source_identity {
+        check_name("sourceIdentity", source)?;
+        if assumed.source_identity.get_or_insert_with(|| source.clone()) != source {
+            return Err(ApiError::invalid(
+                "The source identity is already set for this assume role session.",
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+/// How long the session lasts.
+pub(super) fn seconds(
+    wanted: Option<i32>,
+    assumed: &Assumed,
+    is_chained: bool,
+    view: &State,
+) -> Result<i32, Error> {
+    let of_role = view.role(&assumed.role).and_then(|role| i32::try_from(role.max_session_s).ok());
+    let most = if is_chained { DEFAULT_SECONDS } else { of_role.unwrap_or(MOST_SECONDS) };
+    let seconds = wanted.unwrap_or(DEFAULT_SECONDS);
+    if seconds > most {
+        let text = "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.";
+        return Err(ApiError::invalid(text).into());
+    }
+    if seconds < LEAST_SECONDS {
+        let text = format!("DurationSeconds is {seconds}; it must be at least {LEAST_SECONDS}.");
+        return Err(ApiError::invalid(text).into());
+    }
+    Ok(seconds)
+}
+
+/// The holder of the session.
+pub(super) fn user(assumed: &Assumed, scope: &Scope) -> pb::AssumedRoleUser {
+    let Assumed { role, role_id, session, .. } = assumed;
+    // A role that is not in IAM always has the same id.
+    let derived = || format!("AROA{}", &format!("{:032X}", fnv128(role.as_bytes()))[..17]);
+    pb::AssumedRoleUser {
+        assumed_role_id: Some(format!("{}:{session}", role_id.clone().unwrap_or_else(derived))),
+        arn: Some(format!("arn:{}:sts::{}:assumed-role/{role}/{session}", scope.partition, scope.account)),
+    }
+}
+
+fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
+    let is_allowed = |char: char| char.is_ascii_alphanumeric() || "_+=,.@-".contains(char);
+    if NAME.contains(&name.len()) && name.chars().all(is_allowed) {
+        return Ok(());
+    }
+    let (least, most) = (NAME.start(), NAME.end());
+    Err(ApiError::invalid(format!(
+        "Value '{name}' at '{field}' failed to satisfy constraint: {least} to {most} letters, digits and _+=,.@-"
+    )))
+}

@@ -1,0 +1,232 @@
+//! Every operation of the schema declares its permissions, and is denied to a caller without any.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use berth_model::access::{LEVEL, Mode};
+use berth_model::command::Command;
+use berth_process::token::Signer;
+use berth_proto::DESCRIPTOR_SET;
+use berth_proto::admin::v1 as admin;
+use berth_proto::admin::v1::access_client::AccessClient;
+use berth_proto::ecs::v1 as ecs;
+use berth_proto::ecs::v1::clusters_client::ClustersClient;
+use berth_proto::iam::v1 as iam;
+use berth_proto::iam::v1::roles_client::RolesClient;
+use berth_proto::sts::v1 as sts;
+use berth_proto::sts::v1::security_tokens_client::SecurityTokensClient;
+use bytes::Bytes;
+use http_body_util::Full;
+use prost_reflect::{DescriptorPool, MethodDescriptor};
+use tonic::service::interceptor::InterceptedService;
+use tonic::{Code, Status};
+use tower::ServiceExt as _;
+
+use super::cases;
+use super::controller::{Controller, Signed, exception, refusal};
+use crate::api::auth::{self, Principal};
+use crate::services;
+
+/// What a caller without rights may call, and why.
+const NOT_DENIED: &[(&str, &str)] = &[
+    ("GetCallerIdentity", "it returns only the caller's own name"),
+    ("WhoAmI", "the same, with the caller's own policies"),
+    ("DescribeAccessMode", "every user should know whether the cluster is strict"),
+    ("AssumeRoleWithWebIdentity", "the token in the request is the credential"),
+    ("JoinHost", "the join token in the request is the credential"),
+];
+
+fn methods() -> Vec<(String, MethodDescriptor)> {
+    let pool = DescriptorPool::decode(DESCRIPTOR_SET).unwrap();
+    let own = pool.services().filter(|service| service.package_name().starts_with("berth."));
+    let methods = own.flat_map(|service| service.methods().collect::<Vec<_>>());
+    methods
+        .map(|method| (format!("/{}/{}", method.parent_service().full_name(), method.name()), method))
+        .collect()
+}
+
+#[test]
+fn every_operation_declares_its_permissions() {
+    let user = Principal::of_key("BK", berth_model::iam::access_key::Role::User);
+    let mut expected = BTreeSet::new();
+    for (path, method) in methods() {
+        if auth::check(&path, Some(&user)).is_err() || !auth::is_under_policies(&path, &user) {
+            continue;
+        }
+        let declared = services::operations().get(&path);
+        let declared = declared.unwrap_or_else(|| panic!("declare {path} in its service's permissions.rs"));
+        if let Some(request) = declared.request_type.and_then(|name| name.rsplit("::").next()) {
+            assert!(request.eq_ignore_ascii_case(method.input().name()), "{path} does not take a {request}");
+        }
+        expected.insert((method.parent_service().package_name().to_owned(), method.name().to_owned()));
+    }
+    assert!(expected.len() > 280, "the schema was not read");
+    for (package, name) in services::operations().names() {
+        assert!(expected.contains(&(package.to_owned(), name.to_owned())), "{package} has no {name}");
+    }
+}
+
+#[tokio::test]
+async fn every_grpc_operation_is_denied_to_a_caller_without_rights() {
+    let controller = Controller::start().await;
+    controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
+    deny_all_role(&controller, "nobody").await;
+    let nobody = assume(&controller, "nobody").await;
+    let mut allowed = Vec::new();
+    for (path, method) in methods() {
+        // One empty message.
+        let request = http::Request::post(&path).header("content-type", "application/grpc");
+        let request = request.body(tonic::body::Body::new(Full::new(Bytes::from_static(&[0; 5])))).unwrap();
+        let response = nobody.clone().oneshot(request).await.unwrap();
+        let code = Status::from_header_map(response.headers()).map(|status| status.code());
+        if code != Some(Code::PermissionDenied) && !NOT_DENIED.iter().any(|(name, _)| *name == method.name())
+        {
+            allowed.push((path, code));
+        }
+    }
+    assert_eq!(allowed, []);
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_its_key_is_disabled() {
+    let controller = Controller::start().await;
+    controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
+    let made = controller
+        .admin()
+        .create_access_key(admin::CreateAccessKeyRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    let access_key_id = made.access_key.unwrap().access_key_id;
+    let signer = Signer::new(&access_key_id, made.secret_access_key, controller.clock.clone());
+    let mut client =
+        admin::admin_client::AdminClient::new(InterceptedService::new(controller.channel(), signer));
+    let watch = admin::WatchEventsRequest { follow: true, ..Default::default() };
+    let mut events = client.watch_events(watch).await.unwrap().into_inner();
+    controller
+        .admin()
+        .update_access_key(admin::UpdateAccessKeyRequest { access_key_id, enabled: false })
+        .await
+        .unwrap();
+    let end = async {
+        loop {
+            match events.message().await {
+                Ok(event) => assert!(event.is_some(), "the stream ended without an error"),
+                Err(status) => return status.code(),
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), end).await, Ok(Code::Unauthenticated));
+}
+
+cases!(
+    "admin",
+    (
+        UpdateAccessMode,
+        Answered,
+        roles_of_an_upgraded_cluster_are_audited_until_they_are_enforced,
+        async |controller| {
+            // The level of format 2.
+            controller.consensus.apply(Command::RaiseLevel(11)).unwrap();
+            deny_all_role(&controller, "old").await;
+            let mut old = ClustersClient::new(assume(&controller, "old").await);
+            let list = ecs::ListClustersRequest::default;
+            old.list_clusters(list()).await.expect("some controller may not know policies yet");
+            controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
+            deny_all_role(&controller, "new").await;
+            old.list_clusters(list()).await.expect("it is in audit mode");
+            let mut new = ClustersClient::new(assume(&controller, "new").await);
+            assert_eq!(exception(new.list_clusters(list()).await), "AccessDeniedException");
+            assert_eq!(controller.view().audited_roles(), ["old"]);
+
+            let mut access = AccessClient::new(controller.signed());
+            let mode =
+                access.update_access_mode(change(admin::AccessModeChange::Enforce, &[])).await.unwrap();
+            assert_eq!(mode.into_inner().audited_role_count, 0);
+            let (_, message) = refusal(old.list_clusters(list()).await);
+            assert!(message.contains("ecs:ListClusters on resource: * with an explicit deny"), "{message}");
+            // A later upgrade does not begin audit mode again.
+            controller.consensus.apply(Command::RaiseLevel(LEVEL + 1)).unwrap();
+            assert_eq!(controller.view().role_mode("old"), Mode::Enforced);
+            access.update_access_mode(change(admin::AccessModeChange::Audit, &["old"])).await.unwrap();
+            old.list_clusters(list()).await.expect("it is in audit mode again");
+        }
+    ),
+    (
+        UpdateAccessMode,
+        Refused,
+        audit_mode_is_for_known_roles_of_a_cluster_that_is_not_strict,
+        async |controller| {
+            deny_all_role(&controller, "web").await;
+            let mut access = AccessClient::new(controller.signed());
+            let unknown = access.update_access_mode(change(admin::AccessModeChange::Audit, &["wbe"])).await;
+            assert_eq!(exception(unknown), "ResourceNotFoundException");
+            access.update_access_mode(change(admin::AccessModeChange::Strict, &[])).await.unwrap();
+            let strict = access.update_access_mode(change(admin::AccessModeChange::Audit, &["web"])).await;
+            assert_eq!(exception(strict), "ClientException");
+        }
+    ),
+    (DescribeAccessMode, Answered, only_administrators_see_the_names_of_audited_roles, async |controller| {
+        deny_all_role(&controller, "old").await;
+        controller.consensus.apply(Command::RaiseLevel(LEVEL)).unwrap();
+        deny_all_role(&controller, "new").await;
+        for (channel, names) in
+            [(controller.signed(), vec!["old"]), (assume(&controller, "new").await, vec![])]
+        {
+            let mode =
+                AccessClient::new(channel).describe_access_mode(admin::DescribeAccessModeRequest {}).await;
+            let mode = mode.unwrap().into_inner();
+            assert_eq!(mode.audited_role_count, 1);
+            assert_eq!(mode.audited_roles, names);
+        }
+    }),
+    (DescribeAccessMode, Refused, the_access_mode_is_not_for_agents, async |controller| {
+        let mut access = AccessClient::new(controller.signed_by(&controller.identity.agent_key));
+        assert_eq!(
+            exception(access.describe_access_mode(admin::DescribeAccessModeRequest {}).await),
+            "AccessDeniedException"
+        );
+    }),
+);
+
+fn change(change: admin::AccessModeChange, roles: &[&str]) -> admin::UpdateAccessModeRequest {
+    admin::UpdateAccessModeRequest {
+        change: change.into(),
+        roles: roles.iter().map(ToString::to_string).collect(),
+    }
+}
+
+async fn deny_all_role(controller: &Controller, name: &str) {
+    let trust =
+        r#"{"Statement":{"Effect":"Allow","Action":"sts:AssumeRole","Principal":{"AWS":"000000000000"}}}"#;
+    let mut roles = RolesClient::new(controller.signed());
+    let (role_name, assume_role_policy_document) = (Some(name.to_owned()), Some(trust.to_owned()));
+    let create = iam::CreateRoleRequest {
+        role_name: role_name.clone(),
+        assume_role_policy_document,
+        ..Default::default()
+    };
+    roles.create_role(create).await.unwrap();
+    let policy_document = Some(r#"{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}"#.to_owned());
+    roles
+        .put_role_policy(iam::PutRolePolicyRequest {
+            role_name,
+            policy_name: Some("none".to_owned()),
+            policy_document,
+        })
+        .await
+        .unwrap();
+}
+
+/// A channel that signs with a session of the role.
+async fn assume(controller: &Controller, role: &str) -> Signed {
+    let request = sts::AssumeRoleRequest {
+        role_arn: Some(format!("arn:aws:iam::000000000000:role/{role}")),
+        role_session_name: Some("test".to_owned()),
+        ..Default::default()
+    };
+    let response = SecurityTokensClient::new(controller.signed()).assume_role(request).await;
+    let made = response.unwrap().into_inner().credentials.unwrap();
+    let signer = Signer::new(made.access_key_id(), made.secret_access_key(), controller.clock.clone());
+    InterceptedService::new(controller.channel(), signer.with_session_token(Some(made.session_token())))
+}

@@ -1,0 +1,58 @@
+//! Read-only queries on the access mode. Call them on the deployment's state, not on a region's.
+
+use std::collections::BTreeSet;
+
+use crate::access::{LEVEL, Mode, role_name};
+use crate::iam::Role;
+use crate::state::State;
+
+// === impl State ===
+
+impl State {
+    /// Whether a role without a policy has no rights.
+    pub fn is_strict(&self) -> bool {
+        self.access.is_strict
+    }
+
+    /// What decides about the calls of the role with this name.
+    pub fn role_mode(&self, name: &str) -> Mode {
+        if self.is_audited(name) { Mode::Audit } else { self.enforced_mode(name) }
+    }
+
+    /// The same, once audit mode has ended for it.
+    pub fn enforced_mode(&self, name: &str) -> Mode {
+        let has_policies = self.role(name).is_some_and(Role::has_policies);
+        if has_policies || self.access.is_strict { Mode::Enforced } else { Mode::Unrestricted }
+    }
+
+    /// The names of all roles: those in IAM, and those that task definitions and running tasks refer to.
+    pub fn role_names(&self) -> BTreeSet<&str> {
+        let regions = || self.every_region();
+        let definitions = regions().flat_map(Self::task_definitions).map(|it| &it.definition);
+        let defined = definitions.flat_map(|it| [it.task_role_arn(), it.execution_role_arn()]);
+        let tasks = regions().flat_map(Self::tasks).filter(|task| !task.is_stopped());
+        let overrides = tasks.filter_map(|task| task.overrides.as_deref());
+        let overridden = overrides.flat_map(|it| [it.task_role_arn(), it.execution_role_arn()]);
+        let referred = defined.chain(overridden).filter(|role| !role.is_empty()).map(role_name);
+        self.roles().map(|role| role.name.as_str()).chain(referred).collect()
+    }
+
+    /// The names of the roles in audit mode.
+    pub fn audited_roles(&self) -> Vec<&str> {
+        if self.level < LEVEL {
+            return self.role_names().into_iter().collect();
+        }
+        self.access.audited.keys().map(String::as_str).filter(|name| self.is_audited(name)).collect()
+    }
+
+    fn is_audited(&self, name: &str) -> bool {
+        let role = self.role(name);
+        self.level < LEVEL
+            || match self.access.audited.get(name) {
+                None => false,
+                Some(Some(id)) => role.is_some_and(|role| role.id == *id),
+                // Whoever creates the missing role and gives it a policy means that policy.
+                Some(None) => !role.is_some_and(Role::has_policies),
+            }
+    }
+}

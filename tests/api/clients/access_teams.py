@@ -1,0 +1,149 @@
+"""Two teams on one cluster, with real containers. Neither can read, change, enter or borrow what the other has."""
+
+import json
+import os
+import subprocess
+import sys
+
+from access import TASKS, Caller, admin, allow, arn, denied, role, user
+from berth import refused, until
+
+ecs = admin("ecs")
+FETCH = "wget -qO- ${AWS_CONTAINER_CREDENTIALS_FULL_URI:-http://169.254.170.2$AWS_CONTAINER_CREDENTIALS_RELATIVE_URI}"
+
+
+def box(family, script="echo ready; trap exit TERM; sleep 600 & wait", secret=None, container=(), **more):
+    own = {"name": "main", "image": "berth-shell:1", "memory": 16, "stopTimeout": 2, "command": ["sh", "-c", script]} | dict(container)
+    return {"family": family, "containerDefinitions": [own | ({"secrets": [{"name": "S", "valueFrom": secret}]} if secret else {})], **more}
+
+
+def stopped(caller, family, **more):
+    task = caller("ecs").run_task(taskDefinition=family, **more)["tasks"][0]["taskArn"]
+    return until("the task stops", lambda: next((it for it in ecs.describe_tasks(tasks=[task])["tasks"] if it["lastStatus"] == "STOPPED"), None))
+
+
+def running(service):
+    def found():
+        tasks = ecs.list_tasks(serviceName=service)["taskArns"]
+        return next((it for it in tasks and ecs.describe_tasks(tasks=tasks)["tasks"] if it["lastStatus"] == "RUNNING"), None)
+
+    return until(f"{service} runs", found)
+
+
+def credentials(task):
+    return Caller(json.loads(admin.berth("exec", "--force", task["taskArn"], "--", "sh", "-c", FETCH)))
+
+
+class Team:
+    def __init__(self, name):
+        self.name, self.service = name, f"{name}-web"
+        secrets, services = arn("secretsmanager", f"secret:{name}/*"), arn("ecs", f"service/default/{name}-*")
+        self.secret = admin("secretsmanager").create_secret(Name=f"{name}/db", SecretString=f"password of {name}")["ARN"]
+        self.task_role = role(f"{name}-task", TASKS, allow("secretsmanager:GetSecretValue", secrets),
+                              allow("cloudwatch:PutMetricData", StringEquals={"cloudwatch:namespace": name}))
+        self.execution_role = role(f"{name}-execution", TASKS, allow("secretsmanager:GetSecretValue", secrets))
+        # The policy of docs/security.md.
+        self.user = user(
+            name,
+            allow(["ecs:*", "berth:*"], [services, arn("ecs", f"task-definition/{name}-*"), arn("ecs", f"service-*/default/{name}-*")]),
+            allow(["ecs:*", "berth:ReadLogs", "berth:OpenConduit", "ssm:StartSession"], ArnLike={"ecs:service": services}),
+            allow(["ecs:ListClusters", "ecs:DescribeClusters", "ecs:ListServices", "ecs:ListTasks"]),
+            allow("iam:PassRole", arn("iam", f"role/{name}-*")),
+            allow("secretsmanager:*", secrets),
+            allow("*", effect="Deny", Bool={"berth:host-access": "true"}),
+        )
+        self.user("ecs").register_task_definition(
+            **box(self.service, secret=self.secret, taskRoleArn=self.task_role, executionRoleArn=self.execution_role))
+        self.user("ecs").create_service(serviceName=self.service, taskDefinition=self.service, desiredCount=1, enableExecuteCommand=True)
+
+
+a, b = Team("a"), Team("b")
+ecs.register_task_definition(**box("legacy", taskRoleArn="legacy"))
+ecs.create_service(serviceName="legacy", taskDefinition="legacy", desiredCount=1)
+a.task, b.task = running(a.service), running(b.service)
+
+for we, they in ((a, b), (b, a)):
+    own, ours, theirs = we.user("ecs"), we.task["taskArn"], they.task["taskArn"]
+    # What is ours works.
+    assert we.user.berth("exec", ours, "--", "sh", "-c", "echo $S").strip() == f"password of {we.name}"
+    until("the log is read", lambda we=we, ours=ours: "ready" in we.user.berth("logs", ours))
+    own.update_service(service=we.service, desiredCount=1)
+    # Reading.
+    denied(they.service, own.describe_services, services=[they.service])
+    denied(theirs, own.describe_tasks, tasks=[theirs.rsplit("/", 1)[1]])
+    denied(they.service, own.describe_task_definition, taskDefinition=they.service)
+    denied(they.secret, we.user("secretsmanager").get_secret_value, SecretId=f"{they.name}/db")
+    we.user.berth_fails("not authorized", "logs", theirs)
+    we.user.berth_fails("not authorized", "events")
+    # Changing.
+    denied("ecs:UpdateService", own.update_service, service=they.service, desiredCount=0)
+    denied("ecs:DeleteService", own.delete_service, service=they.service, force=True)
+    denied("ecs:StopTask", own.stop_task, task=theirs)
+    denied("ecs:TagResource", own.tag_resource, resourceArn=theirs, tags=[{"key": "team", "value": we.name}])
+    denied("ecs:RegisterTaskDefinition", own.register_task_definition, **box(they.service))
+    denied("ecs:DeregisterTaskDefinition", own.deregister_task_definition, taskDefinition=f"{they.service}:1")
+    # Entering.
+    denied("ecs:ExecuteCommand", own.execute_command, task=theirs, command="sh", interactive=True)
+    target = f"ecs:default_{theirs.rsplit('/', 1)[1]}_{they.task['containers'][0]['runtimeId']}"
+    denied("ssm:StartSession", we.user("ssm").start_session, Target=target)
+    we.user.berth_fails("not authorized", "exec", theirs, "--", "true")
+    we.user.berth_fails("berth:ForceExec", "exec", "--force", ours, "--", "true")
+    session = they.user("ecs").execute_command(task=theirs, command="sh", interactive=True)["session"]["sessionId"]
+    denied("another principal", we.user("ssm").resume_session, SessionId=session)
+    they.user("ssm").terminate_session(SessionId=session)
+    # Borrowing roles, secrets and the host.
+    job = f"{we.name}-job"
+    denied("iam:PassRole", own.register_task_definition, **box(job, taskRoleArn=they.task_role))
+    denied("iam:PassRole", own.register_task_definition, **box(job, executionRoleArn=f"{they.name}-execution"))
+    denied("iam:PassRole", own.run_task, taskDefinition=we.service, overrides={"taskRoleArn": they.task_role})
+    denied("iam:PassRole", own.update_service, service=we.service, taskDefinition=they.service)
+    denied("iam:PassRole", own.create_service, serviceName=job, taskDefinition=they.service, desiredCount=0)
+    denied("ecs:RunTask", own.run_task, taskDefinition=they.service)
+    denied("no execution role", own.register_task_definition, **box(job, secret=they.secret))
+    denied("explicit deny", own.register_task_definition, **box(job, container={"privileged": True}))
+    denied("explicit deny", own.register_task_definition, **box(job, volumes=[{"name": "etc", "host": {"sourcePath": "/etc"}}]))
+
+# Our execution role cannot fetch their secret.
+a.user("ecs").register_task_definition(**box("a-job", "true", secret=b.secret, executionRoleArn=a.execution_role))
+reason = stopped(a.user, "a-job")["stoppedReason"]
+assert reason.startswith("ResourceInitializationError: unable to pull secrets") and "AccessDeniedException: User: " in reason, reason
+assert "assumed-role/a-execution/" in reason, reason
+# Without an execution role, a task gets what its launcher may read.
+a.user("ecs").register_task_definition(**box("a-job", '[ "$S" = "password of a" ] && exit 42', secret=a.secret))
+assert stopped(a.user, "a-job")["containers"][0]["exitCode"] == 42
+
+# An application can do what its task role allows, and nothing else.
+inside = credentials(a.task)
+assert inside("secretsmanager").get_secret_value(SecretId="a/db")["SecretString"] == "password of a"
+inside("cloudwatch").put_metric_data(Namespace="a", MetricData=[{"MetricName": "m", "Value": 1}])
+denied("cloudwatch:PutMetricData", inside("cloudwatch").put_metric_data, Namespace="b", MetricData=[{"MetricName": "m", "Value": 1}])
+denied(b.secret, inside("secretsmanager").get_secret_value, SecretId="b/db")
+denied("ecs:ListTasks", inside("ecs").list_tasks)
+
+# A task whose role has no policy keeps the default rights, but reaches no other role, no other secret and not the host.
+legacy = credentials(running("legacy"))
+ecs.register_task_definition(**box("secretive", secret=b.secret))
+ecs.register_task_definition(**box("monitor", container={"privileged": True}))
+legacy("ecs").update_service(service=b.service, desiredCount=1)
+assert stopped(legacy, "legacy", overrides={"containerOverrides": [{"name": "main", "command": ["true"]}]})["containers"][0]["exitCode"] == 0
+denied("other roles", legacy("ecs").run_task, taskDefinition=b.service)
+denied("other roles", legacy("ecs").update_service, service=b.service, taskDefinition="legacy")
+denied("secrets that its own", legacy("ecs").run_task, taskDefinition="secretive")
+denied("access to the host", legacy("ecs").run_task, taskDefinition="monitor")
+denied(b.secret, legacy("secretsmanager").get_secret_value, SecretId="b/db")
+
+# The Session Manager channel acts as the assumed role, needs only ECS's action, and ends when the role loses it.
+support = role("support", {"AWS": arn("iam", "user/a")}, allow(["ecs:ExecuteCommand", "ecs:DescribeTasks"]))
+environment = a.user.assume(support).environment() | {"PATH": f"{os.environ['PLUGIN']}:{os.environ['PATH']}"}
+command = ["ecs", "execute-command", "--interactive", "--task", b.task["taskArn"], "--command", "sh -c 'echo $S; sleep 600'"]
+shell = subprocess.Popen([sys.executable, "-m", "awscli", *command], env=environment, text=True,
+                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+assert any("password of b" in line for line in shell.stdout)
+admin("iam").delete_role_policy(RoleName="support", PolicyName="own")
+shell.wait(timeout=60)
+assert "not authorized" in (rest := shell.stdout.read()), rest
+
+for service in (a.service, b.service, "legacy"):
+    ecs.delete_service(service=service, force=True)
+until("the task has ended", lambda: ecs.describe_tasks(tasks=[a.task["taskArn"]])["tasks"][0]["lastStatus"] == "STOPPED")
+refused("ExpiredTokenException", inside("secretsmanager").get_secret_value, SecretId="a/db")
