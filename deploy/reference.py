@@ -19,6 +19,7 @@ BOTOCORE_NAMES = {"autoscaling": "application-autoscaling", "discovery": "servic
 
 EMPTY = "Always returns an empty result"
 NO_CHANGE = "Rejects any actual state change; agents report through their own sessions"
+NO_PASSWORDS = "Always fails with `NoSuchEntity`, because users have no passwords"
 LIMITED = {
     "ecs.DescribeDaemonDeployments": EMPTY,
     "ecs.DescribeDaemonRevisions": EMPTY,
@@ -26,7 +27,13 @@ LIMITED = {
     "ecs.ListDaemons": EMPTY,
     "ecs.SubmitContainerStateChange": NO_CHANGE,
     "ecs.SubmitTaskStateChange": NO_CHANGE,
-    "iam.ListInstanceProfilesForRole": EMPTY,
+    "iam.DeleteLoginProfile": NO_PASSWORDS,
+    "iam.GetLoginProfile": NO_PASSWORDS,
+    "iam.ListMFADevices": EMPTY,
+    "iam.ListSSHPublicKeys": EMPTY,
+    "iam.ListServiceSpecificCredentials": EMPTY,
+    "iam.ListSigningCertificates": EMPTY,
+    "iam.ListVirtualMFADevices": EMPTY,
     "sts.AssumeRole": "Does not check the trust policy or restrict permissions",
 }
 

@@ -18,6 +18,7 @@ mod json;
 mod logs;
 mod names;
 mod output;
+mod owner;
 mod profile;
 mod progress;
 mod shift;

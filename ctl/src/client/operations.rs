@@ -12,6 +12,8 @@ use berth_proto::cloudwatch::v1::alarms_client::AlarmsClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
 use berth_proto::discovery::v1 as discovery;
 use berth_proto::discovery::v1::namespaces_client::NamespacesClient;
+use berth_proto::ec2::v1 as ec2;
+use berth_proto::ec2::v1::security_groups_client::SecurityGroupsClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::ecs::v1::clusters_client::ClustersClient;
 use berth_proto::ecs::v1::container_instances_client::ContainerInstancesClient;
@@ -227,6 +229,11 @@ operations! { admin, AdminClient:
     DescribeNamesRequest => DescribeNamesResponse by describe_names, safe;
 }
 
+operations! { ec2, SecurityGroupsClient:
+    CreateSecurityGroupRequest => CreateSecurityGroupResponse by create_security_group, never;
+}
+described! { "berth.ec2.v1", ec2: CreateSecurityGroupRequest, CreateSecurityGroupResponse }
+
 operations! { iam, SimulationsClient:
     SimulatePrincipalPolicyRequest => SimulatePolicyResponse by simulate_principal_policy, safe;
 }
@@ -302,6 +309,7 @@ operations! { secretsmanager, SecretsClient:
     CreateSecretRequest => CreateSecretResponse by create_secret, never;
     PutSecretValueRequest => PutSecretValueResponse by put_secret_value, never;
     GetSecretValueRequest => GetSecretValueResponse by get_secret_value, safe;
+    DescribeSecretRequest => DescribeSecretResponse by describe_secret, safe;
     ListSecretsRequest => ListSecretsResponse by list_secrets, safe;
     DeleteSecretRequest => DeleteSecretResponse by delete_secret, never;
     RestoreSecretRequest => RestoreSecretResponse by restore_secret, safe;
@@ -396,7 +404,7 @@ described! { "berth.ssm.v1", ssm:
 described! { "berth.secretsmanager.v1", secretsmanager:
     CreateSecretRequest, CreateSecretResponse, PutSecretValueRequest, PutSecretValueResponse, GetSecretValueRequest,
     GetSecretValueResponse, ListSecretsRequest, ListSecretsResponse, DeleteSecretRequest, DeleteSecretResponse,
-    RestoreSecretRequest, RestoreSecretResponse,
+    RestoreSecretRequest, RestoreSecretResponse, DescribeSecretRequest, DescribeSecretResponse,
 }
 
 described! { "berth.admin.v1", admin:

@@ -10,7 +10,7 @@ use crate::iam::entity::User;
 
 /// The path of the users that are created with a key, and deleted with it.
 pub const PATH: &str = "/berth/keys/";
-/// The tag of a user that names its cluster. A secret or parameter with the same tag belongs to that cluster.
+/// The tag of a user that names its cluster. A secret, security group or load balancer with this tag belongs to it.
 pub const CLUSTER_TAG: &str = "berth:cluster";
 /// The tag of a user that names the region of its cluster.
 pub const REGION_TAG: &str = "berth:region";
@@ -46,18 +46,22 @@ const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
     ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance";
 
-/// Creating what a service needs outside its cluster.
-const CREATE_SHARED: &str = "ecs:RegisterTaskDefinition ec2:CreateSecurityGroup ecr:GetAuthorizationToken \
-    elasticloadbalancing:CreateLoadBalancer elasticloadbalancing:CreateTargetGroup logs:CreateLogGroup \
-    servicediscovery:CreateHttpNamespace berth:CreateSecurityGroup";
+/// Creating what a service needs outside its cluster, and what has no owner.
+const CREATE_SHARED: &str =
+    "ecs:RegisterTaskDefinition logs:CreateLogGroup servicediscovery:CreateHttpNamespace";
 
-/// Changing it.
-const CHANGE_SHARED: &str = "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* \
-    berth:*SecurityGroup";
+/// Creating what belongs to the cluster in its tag.
+const CREATE_OWNED: &str = "ec2:CreateSecurityGroup elasticloadbalancing:CreateLoadBalancer \
+    elasticloadbalancing:CreateTargetGroup secretsmanager:CreateSecret";
 
-/// What only a deployer of all clusters may change.
-const CHANGE_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
-    cloudwatch:*Alarm* codedeploy:* logs:PutRetentionPolicy logs:TagResource servicediscovery:*";
+/// Changing security groups and load balancers.
+const NETWORK: &str =
+    "ec2:*SecurityGroup* ec2:CreateTags ec2:DeleteTags elasticloadbalancing:* berth:*SecurityGroup";
+
+/// What only a deployer of all clusters may do.
+const DEPLOY_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
+    cloudwatch:*Alarm* codedeploy:* ecr:GetAuthorizationToken logs:PutRetentionPolicy logs:TagResource \
+    secretsmanager:TagResource servicediscovery:* ssm:AddTagsToResource";
 
 /// Reading and writing secrets and parameters, but not sharing them.
 const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
@@ -87,9 +91,24 @@ pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
     POLICIES.into_iter().map(entry)
 }
 
-fn allow(sid: &str, actions: &[&str], resource: Value, condition: Option<Value>) -> Value {
+/// What a deployer of one cluster may do with resources that are outside clusters.
+fn owned_resources() -> [Value; 4] {
+    let tagged = |key: &str| Some(json!({"StringEquals": {format!("{key}/{CLUSTER_TAG}"): CLUSTER}}));
+    let regional = format!("arn:*:*:{REGION}:*");
+    let secrets = format!("arn:*:secretsmanager:{REGION}:*:secret:{CLUSTER}/*");
+    let parameters = format!("arn:*:ssm:{REGION}:*:parameter/{CLUSTER}/*");
+    let registering = json!({"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}});
+    [
+        allow("CreateTagged", &[CREATE_OWNED], &[&regional], tagged("aws:RequestTag")),
+        allow("ChangeTagged", &[NETWORK, SECRETS], &[&regional], tagged("aws:ResourceTag")),
+        allow("NamedSecrets", &[SECRETS], &[&secrets, &parameters], None),
+        allow("TagNewTaskDefinitions", &["ecs:TagResource"], &["*"], Some(registering)),
+    ]
+}
+
+fn allow(sid: &str, actions: &[&str], resources: &[&str], condition: Option<Value>) -> Value {
     let actions: Vec<&str> = actions.iter().flat_map(|list| list.split_whitespace()).collect();
-    let mut statement = json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resource});
+    let mut statement = json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources});
     if let Some(condition) = condition {
         statement["Condition"] = condition;
     }
@@ -133,39 +152,33 @@ impl Preset {
     fn statements(self, is_limited: bool) -> Vec<Value> {
         let cluster = format!("arn:*:ecs:{REGION}:*:cluster/{CLUSTER}");
         let in_cluster = || is_limited.then(|| json!({"ArnEquals": {"ecs:cluster": cluster}}));
-        let any = || json!("*");
         let mut all = vec![
-            allow("View", &[VIEW], any(), in_cluster()),
-            allow("ViewShared", &[VIEW_SHARED], any(), None),
+            allow("View", &[VIEW], &["*"], in_cluster()),
+            allow("ViewShared", &[VIEW_SHARED], &["*"], None),
+            allow("ViewSelf", &["iam:GetUser iam:SimulatePrincipalPolicy"], &["${aws:PrincipalArn}"], None),
         ];
         if self == Self::Viewer {
             return all;
         }
-        let passable = if is_limited { json!(["all", CLUSTER]) } else { json!("*") };
-        let passable = json!({"StringLike": {"aws:ResourceTag/berth:deployer": passable}});
+        let passable =
+            json!({"StringLike": {"aws:ResourceTag/berth:deployer": if is_limited { CLUSTER } else { "*" }}});
         all.extend([
-            allow("Deploy", &[DEPLOY], any(), in_cluster()),
-            allow("PassTaggedRoles", &["iam:PassRole"], any(), Some(passable)),
-            json!({"Sid": "NoHostAccess", "Effect": "Deny", "Action": "*", "Resource": "*",
-                "Condition": {"Bool": {"berth:host-access": "true"}}}),
+            allow("Deploy", &[DEPLOY], &["*"], in_cluster()),
+            allow("CreateShared", &[CREATE_SHARED], &["*"], None),
+            allow("PassTaggedRoles", &["iam:PassRole"], &["*"], Some(passable)),
+            // Root on a host may be root on a controller.
+            json!({
+                "Sid": "NoHostAccess", "Effect": "Deny", "Action": "*", "Resource": "*",
+                "Condition": {"Bool": {"berth:host-access": "true"}},
+            }),
         ]);
-        if !is_limited {
-            all.push(allow(
-                "DeployShared",
-                &[CREATE_SHARED, CHANGE_SHARED, CHANGE_GLOBAL, SECRETS],
-                any(),
-                None,
-            ));
-            return all;
+        if is_limited {
+            all.extend(owned_resources());
+        } else {
+            all.push(allow("DeployGlobal", &[NETWORK, SECRETS, DEPLOY_GLOBAL], &["*"], None));
         }
-        let named = json!([
-            format!("arn:*:secretsmanager:{REGION}:*:secret:{CLUSTER}/*"),
-            format!("arn:*:ssm:{REGION}:*:parameter/{CLUSTER}/*"),
-        ]);
-        all.push(allow("DeployShared", &[CREATE_SHARED, CHANGE_SHARED], any(), None));
-        all.push(allow("NamedSecrets", &[SECRETS], named, None));
         if self == Self::Admin {
-            all.push(allow("Operate", &[OPERATE], any(), in_cluster()));
+            all.push(allow("Operate", &[OPERATE], &["*"], in_cluster()));
         }
         all
     }

@@ -2,12 +2,14 @@
 
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1::SecurityGroupRule as Rule;
+use berth_proto::ec2::v1 as ec2;
 
 use super::change::Kind;
 use super::deployed;
 use super::manifest::Network;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::owner;
 
 pub(super) async fn compare(session: &Session, network: &Network) -> Result<Kind, Failure> {
     let Some(group) = find(session, network).await? else { return Ok(Kind::New) };
@@ -18,9 +20,14 @@ pub(super) async fn put(session: &Session, network: &Network) -> Result<(), Fail
     let group = match find(session, network).await? {
         Some(group) => group,
         None => {
-            let (name, description) = (network.group.clone(), "Compose network".to_owned());
-            let request = admin::CreateSecurityGroupRequest { name, description, ..Default::default() };
-            session.client.call(request).await?.security_group.unwrap_or_default()
+            let request = ec2::CreateSecurityGroupRequest {
+                group_name: Some(network.group.clone()),
+                description: Some("Compose network".to_owned()),
+                vpc_id: None,
+                tag_specifications: owner::security_group(session),
+            };
+            session.client.call(request).await?;
+            find(session, network).await?.unwrap_or_default()
         }
     };
     if let Some(request) = correction(network, &group) {

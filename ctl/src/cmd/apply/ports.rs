@@ -13,6 +13,7 @@ use crate::cmd::service::own_name;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
 use crate::names::short;
+use crate::owner;
 use crate::view::load_balancer::address;
 
 mod group;
@@ -197,7 +198,7 @@ impl<'a> Ports<'a> {
                 name: Some(name.to_owned()),
                 r#type: port.is_plain.then(|| "network".to_owned()),
                 host_addresses: port.host_addresses.clone(),
-                tags,
+                tags: [tags, owner::elb(session)].concat(),
                 ..Default::default()
             };
             client.call(request).await?.load_balancers.pop().unwrap_or_default()
@@ -226,6 +227,7 @@ impl<'a> Ports<'a> {
                 protocol,
                 port: Some(port.at.into()),
                 default_actions,
+                tags: owner::elb(session),
                 ..Default::default()
             };
             if let Err(failure) = client.call(request).await {

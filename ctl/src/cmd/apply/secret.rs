@@ -1,13 +1,20 @@
 //! Stores the secrets of a file in Secrets Manager.
 
-use berth_proto::secretsmanager::v1::{CreateSecretRequest, GetSecretValueRequest, PutSecretValueRequest};
+use berth_proto::secretsmanager::v1::{
+    CreateSecretRequest, DescribeSecretRequest, GetSecretValueRequest, PutSecretValueRequest,
+};
 
 use super::change::Kind;
 use super::deployed;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::owner;
 
 pub(super) async fn compare(session: &Session, name: &str, value: &str) -> Result<Kind, Failure> {
+    // A missing secret has no tags, so a key that is limited to a cluster may not ask for its value.
+    if deployed::find(session, DescribeSecretRequest { secret_id: Some(name.to_owned()) }).await?.is_none() {
+        return Ok(Kind::New);
+    }
     let request = GetSecretValueRequest { secret_id: Some(name.to_owned()), ..Default::default() };
     let Some(stored) = deployed::find(session, request).await? else { return Ok(Kind::New) };
     Ok(if stored.secret_string() == value { Kind::Same } else { Kind::Changed })
@@ -17,7 +24,15 @@ pub(super) async fn put(session: &Session, name: &str, value: &str) -> Result<()
     let kind = compare(session, name, value).await?;
     let (name, secret_string) = (Some(name.to_owned()), Some(value.to_owned()));
     if kind == Kind::New {
-        session.client.call(CreateSecretRequest { name, secret_string, ..Default::default() }).await?;
+        session
+            .client
+            .call(CreateSecretRequest {
+                name,
+                secret_string,
+                tags: owner::secret(session),
+                ..Default::default()
+            })
+            .await?;
     } else if kind == Kind::Changed {
         let request = PutSecretValueRequest { secret_id: name, secret_string, ..Default::default() };
         session.client.call(request).await?;

@@ -12,6 +12,7 @@ use clap::Args;
 use crate::cmd::load_balancer::delete;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::owner;
 use crate::view::load_balancer::address;
 
 /// How long an exposed application may take to start by default; the same as with `berth up`.
@@ -67,11 +68,16 @@ impl Expose {
             health_check_interval_seconds: Some(10),
             healthy_threshold_count: Some(2),
             matcher: Some(Matcher { http_code: Some("200-499".to_owned()), grpc_code: None }),
+            tags: owner::elb(session),
             ..CreateTargetGroupRequest::default()
         };
         let made = session.client.call(group).await?.target_groups;
         let group = made.into_iter().next().and_then(|group| group.target_group_arn);
-        let balancer = CreateLoadBalancerRequest { name: Some(name), ..CreateLoadBalancerRequest::default() };
+        let balancer = CreateLoadBalancerRequest {
+            name: Some(name),
+            tags: owner::elb(session),
+            ..CreateLoadBalancerRequest::default()
+        };
         let made = session.client.call(balancer).await?.load_balancers;
         let balancer = made.into_iter().next().unwrap_or_default();
         let forward = Action {
@@ -89,6 +95,7 @@ impl Expose {
             protocol: Some(protocol.to_owned()),
             port: Some(expose.into()),
             default_actions: vec![forward],
+            tags: owner::elb(session),
             ..CreateListenerRequest::default()
         };
         if let Err(failure) = session.client.call(listener).await {

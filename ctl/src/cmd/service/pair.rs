@@ -10,6 +10,7 @@ use berth_proto::elb::v2::{
 use super::expose::own_name;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::owner;
 
 /// Makes what is missing, and names the rule that sends requests to the service.
 pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]) -> Result<(), Failure> {
@@ -21,7 +22,8 @@ pub(in crate::cmd) async fn complete(session: &Session, balancers: &mut [Behind]
             Failure::refused(format!("no load balancer rule forwards to {arn}"))
                 .hint("set productionListenerRule in a file: `--file service.yaml`")
         })?;
-        let made = session.client.call(twin(group)).await?.target_groups.into_iter().next();
+        let request = CreateTargetGroupRequest { tags: owner::elb(session), ..twin(group) };
+        let made = session.client.call(request).await?.target_groups.into_iter().next();
         let made = made.unwrap_or_default();
         // After an earlier service of the same name its rule still has both.
         if !made.load_balancer_arns.is_empty()

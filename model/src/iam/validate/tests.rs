@@ -1,1 +1,123 @@
+//! What the API tests cannot arrange: races between requests, and what older controllers read.
 
+use berth_proto::admin::v1::CreateAccessKeyRequest;
+use berth_proto::iam::v1 as pb;
+use serde::Deserialize;
+
+use super::access_key::{self, Wanted};
+use super::identity::Identity;
+use super::{group, managed_policy, user};
+use crate::command::Command;
+use crate::iam::access_key::{AccessKey, KeyStatus};
+use crate::state::State;
+use crate::validate::tests::world::World;
+
+const POLICY: &str = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
+
+fn wanted(id: &str) -> Wanted {
+    Wanted { id: id.to_owned(), sealed_secret: Vec::new() }
+}
+
+fn create_key(world: &mut World, id: &str, role: &str, lifetime_s: Option<u64>) -> Command {
+    let request = CreateAccessKeyRequest { role: role.to_owned(), lifetime_s, ..Default::default() };
+    let mut admission = world.admission();
+    let (_, command) = access_key::create(&request, &wanted(id), "r", &world.state, &mut admission).unwrap();
+    world.apply(command.clone());
+    command
+}
+
+/// The user `ana`, the group `team`, and a policy, whose ARN is returned.
+fn entities() -> (World, String) {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let request = pb::CreateUserRequest { user_name: Some("ana".into()), ..Default::default() };
+    world.apply(user::create(&request, &world.state, &mut admission).unwrap().1);
+    let request = pb::CreateGroupRequest { group_name: Some("team".into()), path: None };
+    world.apply(group::create(&request, &world.state, &mut admission).unwrap().1);
+    let request = pb::CreatePolicyRequest {
+        policy_name: Some("p".into()),
+        policy_document: Some(POLICY.into()),
+        ..Default::default()
+    };
+    let (policy, command) = managed_policy::create(&request, &world.state, &mut admission).unwrap();
+    world.apply(command);
+    let arn = policy.arn(world.state.scope());
+    (world, arn)
+}
+
+#[test]
+fn of_two_conflicting_requests_the_second_is_rejected() {
+    let (mut world, arn) = entities();
+    let (admission, view) = (world.admission(), world.state.clone());
+    let (user_name, group_name) = (Some("ana".to_owned()), Some("team".to_owned()));
+    let new_key = pb::CreateAccessKeyRequest { user_name: user_name.clone() };
+    let join = pb::AddUserToGroupRequest { user_name: user_name.clone(), group_name: group_name.clone() };
+    let attach = Identity::User("ana").attach(&arn, &view).unwrap().1;
+    let pairs = [
+        (
+            access_key::create_for_user(&new_key, &wanted("K"), &view, &admission).unwrap().1,
+            user::delete(&pb::DeleteUserRequest { user_name }, &view).unwrap().1,
+        ),
+        (
+            group::add_user(&join, &view).unwrap().1,
+            group::delete(&pb::DeleteGroupRequest { group_name }, &view).unwrap().1,
+        ),
+        (
+            attach.clone(),
+            managed_policy::delete(&pb::DeletePolicyRequest { policy_arn: Some(arn) }, &view).unwrap().1,
+        ),
+        (attach, Identity::User("ana").put_policy("own", POLICY, &view).unwrap().1),
+    ];
+    for (one, other) in pairs {
+        for (first, second) in [(one.clone(), other.clone()), (other, one)] {
+            world.state = view.clone();
+            assert_eq!(first.level(), 13);
+            world.apply(first);
+            assert!(world.try_apply(second.clone()).is_err(), "{second:?}");
+            assert_eq!(State::decode_snapshot(&world.state.encode_snapshot()).unwrap(), world.state);
+        }
+    }
+}
+
+#[test]
+fn only_a_permanent_administrator_key_can_replace_the_last_one() {
+    let mut world = World::new();
+    create_key(&mut world, "FIRST", "", None);
+    create_key(&mut world, "EXPIRING", "admin", Some(60));
+    create_key(&mut world, "DEPLOYER", "deployer", None);
+    assert!(access_key::delete("FIRST", &world.state).is_err());
+    assert!(access_key::set_status("FIRST", KeyStatus::Disabled, &world.state).is_err());
+    for id in ["EXPIRING", "DEPLOYER"] {
+        world.apply(access_key::delete(id, &world.state).unwrap().1);
+    }
+    assert_eq!(world.state.users().count(), 0, "the deployer's user is deleted with its key");
+    create_key(&mut world, "SECOND", "admin", None);
+    assert!(access_key::delete("FIRST", &world.state).is_ok());
+}
+
+#[test]
+fn an_older_controller_cannot_read_a_limited_key_as_an_administrator() {
+    /// The roles before feature level 13.
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum OldRole {
+        Admin,
+        Agent,
+        Peer,
+        Proxy,
+        Task,
+    }
+    #[derive(Deserialize)]
+    struct OldKey {
+        role: OldRole,
+    }
+    let mut world = World::new();
+    let rows = [("A", "admin", None, 0), ("B", "admin", Some(60), 13), ("C", "viewer", None, 13)];
+    for (id, role, lifetime_s, level) in rows {
+        assert_eq!(create_key(&mut world, id, role, lifetime_s).level(), level);
+        let key = world.state.access_key(id).unwrap();
+        let bytes = rmp_serde::to_vec_named(key).unwrap();
+        assert_eq!(rmp_serde::from_slice::<AccessKey>(&bytes).unwrap(), *key);
+        let old = rmp_serde::from_slice::<OldKey>(&bytes).ok().map(|key| key.role);
+        assert_eq!(old, (level == 0).then_some(OldRole::Admin), "{role} {lifetime_s:?}");
+    }
+}

@@ -9,6 +9,7 @@ use super::port_name;
 use crate::cmd::service::own_name;
 use crate::context::Session;
 use crate::failure::Failure;
+use crate::owner;
 
 /// How long open TCP connections delay the stop of a task. With ELB's 300 s, one idle client would keep a database down for that long.
 const DEREGISTRATION_DELAY_S: &str = "10";
@@ -194,6 +195,7 @@ impl<'a> Group<'a> {
             healthy_threshold_count: Some(2),
             matcher: (!self.port.is_plain)
                 .then(|| elb::Matcher { http_code: Some("200-499".to_owned()), grpc_code: None }),
+            tags: owner::elb(session),
             ..Default::default()
         };
         let group = session.client.call(request).await?.target_groups.pop().unwrap_or_default();

@@ -1,0 +1,29 @@
+//! The tag that assigns a secret, security group or load balancer to an ECS cluster.
+//!
+//! A key that is limited to a cluster may create and change only resources that have it.
+
+use berth_proto::ec2::v1 as ec2;
+use berth_proto::elb::v2 as elb;
+use berth_proto::secretsmanager::v1 as secretsmanager;
+
+use crate::context::Session;
+
+const KEY: &str = "berth:cluster";
+
+pub(crate) fn elb(session: &Session) -> Vec<elb::Tag> {
+    vec![elb::Tag { key: Some(KEY.to_owned()), value: cluster(session) }]
+}
+
+pub(crate) fn secret(session: &Session) -> Vec<secretsmanager::Tag> {
+    vec![secretsmanager::Tag { key: Some(KEY.to_owned()), value: cluster(session) }]
+}
+
+pub(crate) fn security_group(session: &Session) -> Vec<ec2::TagSpecification> {
+    let tags = vec![ec2::GivenTag { key: Some(KEY.to_owned()), value: cluster(session) }];
+    vec![ec2::TagSpecification { resource_type: Some("security-group".to_owned()), tags }]
+}
+
+/// The session may name its cluster by ARN.
+fn cluster(session: &Session) -> Option<String> {
+    session.cluster.rsplit('/').next().map(str::to_owned)
+}
