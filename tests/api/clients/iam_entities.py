@@ -37,7 +37,7 @@ raw.meta.events.register("before-parse.iam", lambda response_dict, **_: document
 raw.get_policy_version(PolicyArn=arn, VersionId="v1")
 assert urllib.parse.unquote(documents[0].split("Document>")[1][:-2]) == text, documents
 refused("EntityAlreadyExists", iam.create_policy, PolicyName="LIST", PolicyDocument=text)
-mistake = 'The policy is invalid at line 2, column 42: Effect must be "Allow" or "Deny".'
+mistake = 'The policy is invalid at line 2, column 44: Effect must be "Allow" or "Deny".'
 refused("MalformedPolicyDocument", iam.create_policy, mistake, PolicyName="x", PolicyDocument=text.replace("Allow", "Permit"))
 refused("LimitExceeded", iam.create_policy, PolicyName="x", PolicyDocument=policy(["ecs:RunTask"] * 500))
 for number in range(2, 6):

@@ -114,7 +114,6 @@ impl<'a> Needs<'a> {
     }
 
     /// `iam:PassRole` for a role that is given to an AWS service other than ECS tasks. See [`Self::run`] for those.
-    #[allow(dead_code, reason = "for the declarations of IAM")]
     pub(crate) fn pass_role(&mut self, role: &str, service: &str) {
         self.also("iam:PassRole", resources::role(role, self.deployment).key("iam:PassedToService", service));
     }

@@ -1,103 +1,350 @@
-//! What each operation of IAM needs of its caller.
+//! What each operation of IAM needs of its caller. Source: the Service Authorization Reference for IAM.
 
-use crate::api::authorization::Operations;
+use berth_model::iam::entity::{Header, arn, split_arn};
+use berth_model::iam::validate;
+use berth_model::state::State;
+use berth_proto::iam::v1 as pb;
+
+use crate::api::authorization::{Needs, Operations, Resource, declare};
+
+/// The boundary that the entity has, or that the request gives it. It lets a policy delegate IAM safely.
+const BOUNDARY: &str = "iam:PermissionsBoundary";
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("iam");
     operations.any_resource(&[
-        "CreateGroup",
-        "GetGroup",
-        "ListGroups",
-        "UpdateGroup",
-        "DeleteGroup",
-        "AddUserToGroup",
-        "RemoveUserFromGroup",
-        "ListGroupsForUser",
-        "AttachGroupPolicy",
-        "DetachGroupPolicy",
-        "ListAttachedGroupPolicies",
-        "PutGroupPolicy",
-        "GetGroupPolicy",
-        "DeleteGroupPolicy",
-        "ListGroupPolicies",
-        "CreateRole",
-        "GetRole",
         "ListRoles",
-        "UpdateRole",
-        "UpdateAssumeRolePolicy",
-        "DeleteRole",
-        "AttachRolePolicy",
-        "DetachRolePolicy",
-        "ListAttachedRolePolicies",
-        "PutRolePolicy",
-        "GetRolePolicy",
-        "DeleteRolePolicy",
-        "ListRolePolicies",
-        "TagRole",
-        "UntagRole",
-        "ListRoleTags",
-        "UpdateRoleDescription",
-        "PutRolePermissionsBoundary",
-        "DeleteRolePermissionsBoundary",
-        "ListInstanceProfilesForRole",
-        "CreateOpenIDConnectProvider",
-        "GetOpenIDConnectProvider",
-        "ListOpenIDConnectProviders",
-        "DeleteOpenIDConnectProvider",
-        "CreateInstanceProfile",
-        "GetInstanceProfile",
-        "ListInstanceProfiles",
-        "DeleteInstanceProfile",
-        "AddRoleToInstanceProfile",
-        "RemoveRoleFromInstanceProfile",
-        "TagInstanceProfile",
-        "UntagInstanceProfile",
-        "ListInstanceProfileTags",
-        "CreatePolicy",
-        "GetPolicy",
-        "ListPolicies",
-        "DeletePolicy",
-        "CreatePolicyVersion",
-        "GetPolicyVersion",
-        "ListPolicyVersions",
-        "SetDefaultPolicyVersion",
-        "DeletePolicyVersion",
-        "ListEntitiesForPolicy",
-        "TagPolicy",
-        "UntagPolicy",
-        "ListPolicyTags",
-        "SimulatePrincipalPolicy",
-        "SimulateCustomPolicy",
-        "GetContextKeysForPrincipalPolicy",
-        "GetContextKeysForCustomPolicy",
-        "CreateUser",
-        "GetUser",
         "ListUsers",
-        "UpdateUser",
-        "DeleteUser",
-        "AttachUserPolicy",
-        "DetachUserPolicy",
-        "ListAttachedUserPolicies",
-        "PutUserPolicy",
-        "GetUserPolicy",
-        "DeleteUserPolicy",
-        "ListUserPolicies",
-        "PutUserPermissionsBoundary",
-        "DeleteUserPermissionsBoundary",
-        "TagUser",
-        "UntagUser",
-        "ListUserTags",
-        "CreateAccessKey",
-        "ListAccessKeys",
-        "UpdateAccessKey",
-        "DeleteAccessKey",
-        "GetAccessKeyLastUsed",
-        "GetLoginProfile",
-        "DeleteLoginProfile",
-        "ListMFADevices",
-        "ListSSHPublicKeys",
-        "ListServiceSpecificCredentials",
-        "ListSigningCertificates",
+        "ListGroups",
+        "ListPolicies",
+        "ListInstanceProfiles",
+        "ListOpenIDConnectProviders",
         "ListVirtualMFADevices",
+        "SimulateCustomPolicy",
+        "GetContextKeysForCustomPolicy",
     ]);
+    roles(operations);
+    users(operations);
+    credentials(operations);
+    groups(operations);
+    policies(operations);
+    instance_profiles(operations);
+    providers(operations);
+}
+
+fn roles(operations: &mut Operations) {
+    declare!(
+        operations,
+        GetRoleRequest
+            | UpdateRoleRequest
+            | UpdateRoleDescriptionRequest
+            | UpdateAssumeRolePolicyRequest
+            | DeleteRoleRequest
+            | ListInstanceProfilesForRoleRequest
+            | ListAttachedRolePoliciesRequest
+            | PutRolePolicyRequest
+            | GetRolePolicyRequest
+            | DeleteRolePolicyRequest
+            | ListRolePoliciesRequest
+            | DeleteRolePermissionsBoundaryRequest
+            | ListRoleTagsRequest,
+        |request, needs| {
+            needs.on(role(request.role_name(), needs.deployment));
+        }
+    );
+    declare!(operations, AttachRolePolicyRequest | DetachRolePolicyRequest, |request, needs| {
+        needs.key("iam:PolicyARN", request.policy_arn());
+        needs.on(role(request.role_name(), needs.deployment));
+    });
+    declare!(operations, PutRolePermissionsBoundaryRequest, |request, needs| {
+        let target = role(request.role_name(), needs.deployment);
+        needs.on(target.key(BOUNDARY, request.permissions_boundary()));
+    });
+    declare!(operations, TagRoleRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(role(request.role_name(), needs.deployment));
+    });
+    declare!(operations, UntagRoleRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        needs.on(role(request.role_name(), needs.deployment));
+    });
+    declare!(operations, CreateRoleRequest, |request, needs| {
+        needs.optional_key(BOUNDARY, request.permissions_boundary.as_ref());
+        let new = named("role", request.path.as_deref(), request.role_name(), needs.deployment);
+        create(new, "iam:TagRole", &request.tags, needs);
+    });
+}
+
+fn users(operations: &mut Operations) {
+    declare!(
+        operations,
+        DeleteUserRequest
+            | ListGroupsForUserRequest
+            | ListAttachedUserPoliciesRequest
+            | PutUserPolicyRequest
+            | GetUserPolicyRequest
+            | DeleteUserPolicyRequest
+            | ListUserPoliciesRequest
+            | DeleteUserPermissionsBoundaryRequest
+            | ListUserTagsRequest,
+        |request, needs| {
+            needs.on(user(request.user_name(), needs.deployment));
+        }
+    );
+    declare!(operations, AttachUserPolicyRequest | DetachUserPolicyRequest, |request, needs| {
+        needs.key("iam:PolicyARN", request.policy_arn());
+        needs.on(user(request.user_name(), needs.deployment));
+    });
+    declare!(operations, PutUserPermissionsBoundaryRequest, |request, needs| {
+        let target = user(request.user_name(), needs.deployment);
+        needs.on(target.key(BOUNDARY, request.permissions_boundary()));
+    });
+    declare!(operations, TagUserRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(user(request.user_name(), needs.deployment));
+    });
+    declare!(operations, UntagUserRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        needs.on(user(request.user_name(), needs.deployment));
+    });
+    declare!(operations, CreateUserRequest, |request, needs| {
+        needs.optional_key(BOUNDARY, request.permissions_boundary.as_ref());
+        let new = named("user", request.path.as_deref(), request.user_name(), needs.deployment);
+        create(new, "iam:TagUser", &request.tags, needs);
+    });
+    declare!(operations, UpdateUserRequest, |request, needs| {
+        let (name, view) = (request.user_name(), needs.deployment);
+        let current = user(name, view);
+        let path = request.new_path.as_deref().or_else(|| Some(&view.user(name)?.header.path));
+        let renamed = named("user", path, request.new_user_name.as_deref().unwrap_or(name), view);
+        needs.on(current.part(renamed.arn));
+        needs.on(current);
+    });
+}
+
+fn credentials(operations: &mut Operations) {
+    declare!(
+        operations,
+        GetUserRequest
+            | CreateAccessKeyRequest
+            | ListAccessKeysRequest
+            | UpdateAccessKeyRequest
+            | DeleteAccessKeyRequest
+            | GetLoginProfileRequest
+            | DeleteLoginProfileRequest
+            | ListServiceSpecificCredentialsRequest
+            | ListSigningCertificatesRequest,
+        |request, needs| {
+            needs.on(user_or_caller(request.user_name.as_deref(), needs));
+        }
+    );
+    operations.add::<pb::ListMfaDevicesRequest>("ListMFADevices", |request, needs| {
+        needs.on(user_or_caller(request.user_name.as_deref(), needs));
+    });
+    operations.add::<pb::ListSshPublicKeysRequest>("ListSSHPublicKeys", |request, needs| {
+        needs.on(user_or_caller(request.user_name.as_deref(), needs));
+    });
+    declare!(operations, GetAccessKeyLastUsedRequest, |request, needs| {
+        needs.on(owner(request.access_key_id(), needs.deployment).unwrap_or_default());
+    });
+}
+
+fn groups(operations: &mut Operations) {
+    declare!(
+        operations,
+        GetGroupRequest
+            | DeleteGroupRequest
+            | AddUserToGroupRequest
+            | RemoveUserFromGroupRequest
+            | ListAttachedGroupPoliciesRequest
+            | PutGroupPolicyRequest
+            | GetGroupPolicyRequest
+            | DeleteGroupPolicyRequest
+            | ListGroupPoliciesRequest,
+        |request, needs| {
+            needs.on(group(request.group_name(), needs.deployment));
+        }
+    );
+    declare!(operations, AttachGroupPolicyRequest | DetachGroupPolicyRequest, |request, needs| {
+        needs.key("iam:PolicyARN", request.policy_arn());
+        needs.on(group(request.group_name(), needs.deployment));
+    });
+    declare!(operations, CreateGroupRequest, |request, needs| {
+        needs.on(named("group", request.path.as_deref(), request.group_name(), needs.deployment));
+    });
+    declare!(operations, UpdateGroupRequest, |request, needs| {
+        let (name, view) = (request.group_name(), needs.deployment);
+        let current = group(name, view);
+        let path = request.new_path.as_deref().or_else(|| Some(&view.group(name)?.header.path));
+        let renamed = named("group", path, request.new_group_name.as_deref().unwrap_or(name), view);
+        needs.on(current.part(renamed.arn));
+        needs.on(current);
+    });
+}
+
+fn policies(operations: &mut Operations) {
+    declare!(
+        operations,
+        GetPolicyRequest
+            | DeletePolicyRequest
+            | CreatePolicyVersionRequest
+            | GetPolicyVersionRequest
+            | ListPolicyVersionsRequest
+            | SetDefaultPolicyVersionRequest
+            | DeletePolicyVersionRequest
+            | ListEntitiesForPolicyRequest
+            | ListPolicyTagsRequest,
+        |request, needs| {
+            needs.on(policy(request.policy_arn(), needs.deployment));
+        }
+    );
+    declare!(operations, TagPolicyRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(policy(request.policy_arn(), needs.deployment));
+    });
+    declare!(operations, UntagPolicyRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        needs.on(policy(request.policy_arn(), needs.deployment));
+    });
+    declare!(operations, CreatePolicyRequest, |request, needs| {
+        let new = named("policy", request.path.as_deref(), request.policy_name(), needs.deployment);
+        create(new, "iam:TagPolicy", &request.tags, needs);
+    });
+    declare!(
+        operations,
+        SimulatePrincipalPolicyRequest | GetContextKeysForPrincipalPolicyRequest,
+        |request, needs| {
+            needs.on(source(request.policy_source_arn(), needs.deployment).unwrap_or_default());
+        }
+    );
+}
+
+fn instance_profiles(operations: &mut Operations) {
+    declare!(
+        operations,
+        GetInstanceProfileRequest
+            | DeleteInstanceProfileRequest
+            | RemoveRoleFromInstanceProfileRequest
+            | ListInstanceProfileTagsRequest,
+        |request, needs| {
+            needs.on(instance_profile(request.instance_profile_name(), needs.deployment));
+        }
+    );
+    declare!(operations, TagInstanceProfileRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(instance_profile(request.instance_profile_name(), needs.deployment));
+    });
+    declare!(operations, UntagInstanceProfileRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        needs.on(instance_profile(request.instance_profile_name(), needs.deployment));
+    });
+    declare!(operations, AddRoleToInstanceProfileRequest, |request, needs| {
+        needs.on(instance_profile(request.instance_profile_name(), needs.deployment));
+        needs.pass_role(request.role_name(), "ec2.amazonaws.com");
+    });
+    declare!(operations, CreateInstanceProfileRequest, |request, needs| {
+        let new = named(
+            "instance-profile",
+            request.path.as_deref(),
+            request.instance_profile_name(),
+            needs.deployment,
+        );
+        create(new, "iam:TagInstanceProfile", &request.tags, needs);
+    });
+}
+
+fn providers(operations: &mut Operations) {
+    operations.add::<pb::CreateOpenIdConnectProviderRequest>(
+        "CreateOpenIDConnectProvider",
+        |request, needs| {
+            let place = request.url().strip_prefix("https://").unwrap_or_default().trim_end_matches('/');
+            let new = Resource::new(needs.deployment.scope().identity_provider(place));
+            create(new, "iam:TagOpenIDConnectProvider", &request.tags, needs);
+        },
+    );
+    operations.add::<pb::GetOpenIdConnectProviderRequest>("GetOpenIDConnectProvider", |request, needs| {
+        needs.on(provider(request.arn(), needs.deployment));
+    });
+    operations.add::<pb::DeleteOpenIdConnectProviderRequest>(
+        "DeleteOpenIDConnectProvider",
+        |request, needs| {
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
+}
+
+/// The operation creates the entity, and needs the action `tag` if it has tags.
+fn create(new: Resource, tag: &str, tags: &[pb::Tag], needs: &mut Needs<'_>) {
+    needs.on(new.clone());
+    if !tags.is_empty() {
+        request_tags(tags, needs);
+        needs.also(tag, new);
+    }
+}
+
+fn request_tags(tags: &[pb::Tag], needs: &mut Needs<'_>) {
+    needs.request_tags(tags.iter().map(|tag| (tag.key(), tag.value())));
+}
+
+fn named(kind: &str, path: Option<&str>, name: &str, view: &State) -> Resource {
+    Resource::new(arn(kind, path.unwrap_or("/"), name, view.scope()))
+}
+
+/// An entity that does not exist has the path `/`.
+fn stored(kind: &str, name: &str, header: Option<&Header>, view: &State) -> Resource {
+    let tags = header.into_iter().flat_map(|header| &header.tags);
+    named(kind, header.map(|header| header.path.as_str()), name, view).tags(tags)
+}
+
+fn bounded(resource: Resource, boundary: Option<&String>) -> Resource {
+    boundary.into_iter().fold(resource, |resource, arn| resource.key(BOUNDARY, arn))
+}
+
+fn role(name: &str, view: &State) -> Resource {
+    let Some(role) = view.role(name) else { return named("role", None, name, view) };
+    bounded(Resource::new(view.role_arn(role)).tags(&role.tags), role.boundary.as_ref())
+}
+
+fn user(name: &str, view: &State) -> Resource {
+    let user = view.user(name);
+    bounded(
+        stored("user", name, user.map(|user| &user.header), view),
+        user.and_then(|user| user.boundary.as_ref()),
+    )
+}
+
+fn user_or_caller(name: Option<&str>, needs: &Needs<'_>) -> Resource {
+    let view = needs.deployment;
+    let caller = validate::user::named_or_caller(None, &needs.principal.arn(view.scope()), view).ok();
+    name.or_else(|| Some(&caller?.header.name)).map(|name| user(name, view)).unwrap_or_default()
+}
+
+/// The user that an access key belongs to.
+fn owner(id: &str, view: &State) -> Option<Resource> {
+    Some(user(view.access_key(id)?.user.as_deref()?, view))
+}
+
+fn group(name: &str, view: &State) -> Resource {
+    stored("group", name, view.group(name).map(|group| &group.header), view)
+}
+
+fn instance_profile(name: &str, view: &State) -> Resource {
+    stored("instance-profile", name, view.instance_profile(name).map(|profile| &profile.header), view)
+}
+
+/// Handlers accept only the exact ARN.
+fn policy(arn: &str, view: &State) -> Resource {
+    Resource::new(arn).tags(view.policy_by_arn(arn).into_iter().flat_map(|policy| &policy.header.tags))
+}
+
+fn provider(arn: &str, view: &State) -> Resource {
+    Resource::new(arn).tags(validate::provider(arn, view).into_iter().flat_map(|provider| &provider.tags))
+}
+
+/// The principal of a simulation, whose ARN may lack the path or name an access key.
+fn source(arn: &str, view: &State) -> Option<Resource> {
+    let name = |kind| split_arn(kind, arn).map(|(_, _, name)| name);
+    (name("role").map(|name| role(name, view)))
+        .or_else(|| name("group").map(|name| group(name, view)))
+        .or_else(|| name("user").map(|name| owner(name, view).unwrap_or_else(|| user(name, view))))
 }

@@ -89,7 +89,7 @@ impl Run<'_> {
             .filter(|one| self.plan.changes(Resource::Service, one.request.service_name()))
     }
 
-    /// Creates what services refer to. Task definitions come first, so that an invalid one affects nothing that is running.
+    /// Creates what services refer to. Nothing is changed before the task definitions are known to be valid.
     async fn prepare(&mut self) -> Result<(), Failure> {
         let (session, manifest) = (self.session, self.manifest);
         if manifest.project.is_some() {
@@ -99,6 +99,8 @@ impl Run<'_> {
                 .call(DescribeVolumesRequest { cluster: session.cluster.clone(), ..Default::default() })
                 .await?;
         }
+        // Registering a definition needs permission to read its secrets, which may depend on their tags.
+        self.put_secrets(Kind::New).await?;
         for definition in &manifest.definitions {
             let family = definition.family();
             if self.plan.changes(Resource::Definition, family) {
@@ -112,10 +114,7 @@ impl Run<'_> {
                 self.plan.definitions.insert(family.to_owned(), response.task_definition.unwrap_or_default());
             }
         }
-        for (name, value) in manifest.secrets.iter().filter(|one| self.plan.changes(Resource::Secret, &one.0))
-        {
-            secret::put(session, name, value).await.map_err(|failure| about(name, failure))?;
-        }
+        self.put_secrets(Kind::Changed).await?;
         if let Some(name) =
             manifest.namespace.clone().filter(|name| self.plan.changes(Resource::Namespace, name))
         {
@@ -126,6 +125,15 @@ impl Run<'_> {
         }
         for one in manifest.networks.iter().filter(|one| self.plan.changes(Resource::Network, &one.group)) {
             network::put(session, one).await?;
+        }
+        Ok(())
+    }
+
+    async fn put_secrets(&self, kind: Kind) -> Result<(), Failure> {
+        for (name, value) in &self.manifest.secrets {
+            if self.plan.kind(Resource::Secret, name) == Some(kind) {
+                secret::put(self.session, name, value).await.map_err(|failure| about(name, failure))?;
+            }
         }
         Ok(())
     }
