@@ -182,7 +182,7 @@ fn a_deny_that_takes_too_much_work_to_match_is_not_skipped() {
 
 #[test]
 fn a_user_with_every_policy_at_its_quota_is_within_the_limit_of_work() {
-    let actions: Vec<String> = (0..350).map(|number| format!("ecs:Action{number:03}")).collect();
+    let actions: Vec<String> = (0..379).map(|number| format!("ecs:Action{number:03}")).collect();
     let full = document(&json!({"Effect": "Allow", "Action": actions, "Resource": "*"}), Kind::Identity);
     assert!(full.size() > 6_000);
     let policies = Policies { identity: vec![attached(&full); 131], ..Policies::default() };
