@@ -35,6 +35,7 @@ berth() { "$NEW/berth" "$@"; }
 are_voters() { [ "$(berth controller list --output json | grep -c '"reachable": true')" = 3 ]; }
 runs() { [ "$(berth task list --output json | grep -c '"lastStatus": "RUNNING"')" -ge 6 ]; }
 level_raises() { cat "$DIR"/controller-*.log | grep -cE 'raised the feature level|every controller understands what is new' || true; }
+is_audited() { [ "$(berth audit --action CreateCluster --resource "audited-$1" --output name | wc -l)" = 1 ]; }
 level_was_raised() { [ "$(level_raises)" -gt "$RAISED" ]; }
 
 # `controller PROGRAMS NUMBER`
@@ -85,7 +86,10 @@ for number in 3 2 1; do
     wait "${CONTROLLERS[$number]}" 2>/dev/null || true
     controller "$NEW" "$number"
     await "everybody is back" are_voters
+    BERTH_ENDPOINTS=$(at "$number") berth cluster create "audited-$number" --quiet >/dev/null
+    BERTH_ENDPOINTS=$(at "$number") await "controller $number records events" is_audited "$number"
 done
+for number in 1 2 3; do await "the audit trail is complete" is_audited "$number"; done
 kill "$AGENT"
 wait "$AGENT" 2>/dev/null || true
 agent "$NEW"

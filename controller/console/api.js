@@ -2,7 +2,7 @@
 
 const THROTTLED = 'ThrottlingException';
 /** Operations that change nothing. */
-const QUESTION = /\/(Describe|Explain|Filter|Get|List|Read)/;
+const QUESTION = /\/(Describe|Explain|Filter|Get|List|Lookup|Read)/;
 let region = '';
 /** Those that are served here. */
 let regions = [];

@@ -3,6 +3,7 @@
 import { html, render, useEffect, useRef, useState } from './view.js';
 import { chooseRegion, follow, login, logout, onLoggedOut, pause, session } from './api.js';
 import { Careful, Commands, Fault, Life, count, to, useDenial } from './ui.js';
+import { Audit } from './audit.js';
 import { Search } from './search.js';
 import { Start } from './start.js';
 import { Service, Services } from './services.js';
@@ -25,12 +26,14 @@ const PAGES = {
   alarms: [Alarms, 'Alarms'],
   values: [Names, 'Secrets and parameters'],
   events: [Events, 'Events'],
+  audit: [Audit, 'Audit trail'],
   clusters: [Clusters, 'Clusters'],
   controllers: [Controllers, 'Controllers'],
 };
 /** The request without which a page has nothing to show. */
 const NEEDS = {
   definitions: ['ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies'],
+  audit: ['cloudtrail.v1.Trails/LookupEvents'],
   balancers: ['elb.v2.LoadBalancers/DescribeLoadBalancers'],
   alarms: ['cloudwatch.v1.Alarms/DescribeAlarms'],
   values: ['secretsmanager.v1.Secrets/ListSecrets'],

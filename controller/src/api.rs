@@ -28,7 +28,7 @@ use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-pub(crate) mod audit;
+pub mod audit;
 pub mod auth;
 pub(crate) mod authorization;
 pub mod dependencies;
@@ -78,6 +78,8 @@ pub struct Parts {
     pub metrics: Arc<dyn MetricSource>,
     /// Where logs are kept.
     pub archive: Arc<dyn LogArchive>,
+    /// The audit trail.
+    pub audit: audit::Trail,
     /// The wall clock.
     pub clock: Clock,
     /// Where ids come from.
@@ -138,6 +140,7 @@ impl Api {
         let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.clone())?;
         let authenticator = Arc::new(authenticator);
         let edge = Edge { entropy: parts.entropy.clone(), metrics: Metrics::register(registry) };
+        parts.audit.register_metrics(registry);
         let load = Load::new();
         let usage = Usage::new(parts.calls_per_key, parts.clock.clone());
         let regions = parts.regions.clone();
@@ -153,6 +156,11 @@ impl Api {
     /// How much each key is used.
     pub(crate) fn usage(&self) -> Usage {
         self.usage.clone()
+    }
+
+    /// The audit trail.
+    pub(crate) fn audit(&self) -> audit::Trail {
+        self.handlers.shared().parts.audit.clone()
     }
 
     /// Which regions calls may be in.
@@ -209,8 +217,10 @@ impl Api {
             .layer(from_fn(trace::trace))
             .layer(from_fn_with_state(self.authorizer(operations), authorization::authorize))
             .layer(from_fn_with_state(self.regions.clone(), region::choose))
+            .layer(from_fn_with_state((self.audit(), self.regions.clone()), audit::record))
             .layer(from_fn_with_state((self.usage.clone(), is_throttled), usage::limit))
             .layer(from_fn_with_state(Arc::clone(&self.authenticator), auth::authenticate))
+            .layer(from_fn_with_state(self.audit(), audit::failures))
             .layer(from_fn_with_state((self.load.clone(), is_throttled), load::bound))
             .layer(from_fn_with_state((self.edge.clone(), is_throttled), edge::edge));
         Ok(Routes::from(router).prepare())

@@ -2,6 +2,9 @@
 //!
 //! The archive of logs lives in what is left, as much as there is at the moment, and gives way before the reserve is
 //! touched: its oldest events go, then new ones are refused.
+//!
+//! The audit trail has a share of the rest. Logs also leave some room above the reserve, into which the trail grows, so
+//! logs give way to it and never the reverse.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +27,11 @@ const MOST_RESERVE: u64 = 4 << 30;
 /// The log of consensus may have this part between two snapshots. With what sled keeps beside it, and snapshots, that stays
 /// within the reserve.
 const LOG_PART: u64 = 16;
+
+/// The audit trail may have this part of the disk.
+const AUDIT_PART: u64 = 10;
+/// Logs leave this part of the reserve free in addition: more than the trail writes until they next give way.
+const HEADROOM_PART: u64 = 8;
 
 /// What has to be free beside what is written: sled takes half a mebibyte at a time.
 const MARGIN: u64 = 2 << 20;
@@ -57,6 +65,16 @@ impl Space {
     /// What is kept free for consensus.
     pub(crate) fn reserve(self) -> u64 {
         (self.total / RESERVE_PART).clamp(LEAST_RESERVE, MOST_RESERVE).min(self.total / 2)
+    }
+
+    /// The most that the audit trail may have.
+    pub(crate) fn audit_share(self) -> u64 {
+        self.total / AUDIT_PART
+    }
+
+    /// What logs leave free for the audit trail, above the reserve.
+    pub(crate) fn audit_headroom(self) -> u64 {
+        self.reserve() / HEADROOM_PART
     }
 
     /// What something may have that has `used` now and may have `most` at most.

@@ -12,7 +12,7 @@ use clap::Parser;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Schedule;
-use crate::limits::{CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
+use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
 use crate::raft::Salvage;
 use crate::region::Regions;
 
@@ -134,6 +134,9 @@ pub struct Args {
     /// Maximum disk space for container logs on this controller [default: 10240].
     #[arg(long, value_name = "MIB")]
     log_archive_mib: Option<u64>,
+    /// Maximum disk space for the audit trail on this controller [default: 1024].
+    #[arg(long, value_name = "MIB")]
+    audit_mib: Option<u64>,
     /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
@@ -228,6 +231,8 @@ pub struct Config {
     pub snapshot_mib: u64,
     /// Mebibytes that the logs of containers may take on this controller's disk.
     pub log_archive_mib: u64,
+    /// The same for the audit trail.
+    pub audit_mib: u64,
     /// What to log.
     pub log: String,
     /// Log as JSON.
@@ -299,6 +304,7 @@ impl Default for Config {
             snapshot_entries: 20_000,
             snapshot_mib: LOG_MIB_BEFORE_SNAPSHOT,
             log_archive_mib: LOG_ARCHIVE_MIB,
+            audit_mib: AUDIT_MIB,
             // openraft tells every attempt. What matters is told where it is known: `raft::peers` and `raft::leadership`.
             log: "info,openraft=off,fjall=warn,lsm_tree=warn".into(),
             log_json: false,
@@ -485,6 +491,7 @@ impl Args {
             snapshot_entries: self.snapshot_entries.unwrap_or(file.snapshot_entries),
             snapshot_mib: self.snapshot_mib.unwrap_or(file.snapshot_mib),
             log_archive_mib: self.log_archive_mib.unwrap_or(file.log_archive_mib),
+            audit_mib: self.audit_mib.unwrap_or(file.audit_mib),
             log: self.log.unwrap_or(file.log),
             log_json: self.log_json || file.log_json,
             otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),

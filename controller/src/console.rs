@@ -38,6 +38,7 @@ mod terminal;
 use login::Attempts;
 
 use crate::api::Api;
+use crate::api::audit::Trail;
 use crate::api::auth::Authenticator;
 use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
@@ -60,6 +61,7 @@ pub(crate) struct Console {
     room: Room,
     strangers: Room,
     attempts: Attempts,
+    trail: Trail,
     pages: Arc<Semaphore>,
     shutdown: Shutdown,
 }
@@ -91,6 +93,7 @@ impl Console {
             room: Room::new(BODIES_BYTES),
             strangers: Room::new(STRANGERS_BYTES),
             attempts: Attempts::default(),
+            trail: api.audit(),
             pages: Arc::new(Semaphore::new(CONSOLE_PAGES)),
             shutdown,
         }

@@ -240,6 +240,9 @@ pub const TRANSCRIPT_LINE_BYTES: usize = 64 << 10;
 /// oldest events go.
 pub const LOG_ARCHIVE_MIB: u64 = 10 << 10;
 
+/// The same for the audit trail.
+pub const AUDIT_MIB: u64 = 1 << 10;
+
 /// What the archive of logs may keep of its files in memory.
 pub const ARCHIVE_CACHE_BYTES: u64 = 8 << 20;
 

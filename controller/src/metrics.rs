@@ -22,11 +22,17 @@ struct StateCollector {
     sessions: LiveSessions,
     /// None in a simulation.
     disk: Option<Disk>,
+    audit: Option<Disk>,
 }
 
 /// Registers the gauges of the state.
-pub(crate) fn register(registry: &mut Registry, sessions: &Sessions, feed: &Feed, disk: Option<Disk>) {
-    let collector = StateCollector { feed: feed.clone(), sessions: sessions.registry().clone(), disk };
+pub(crate) fn register(
+    registry: &mut Registry,
+    sessions: &Sessions,
+    feed: &Feed,
+    [disk, audit]: [Option<Disk>; 2],
+) {
+    let collector = StateCollector { feed: feed.clone(), sessions: sessions.registry().clone(), disk, audit };
     registry.register_collector(Box::new(collector));
 }
 
@@ -63,6 +69,16 @@ impl Collector for StateCollector {
                 "berth_log_archive_bytes",
                 "Disk space used by the log archive on this controller",
                 count(self.disk.as_ref().map_or(0, Disk::bytes)),
+            ),
+            (
+                "berth_audit_whole",
+                "1 once this controller has copied the audit events from before it joined",
+                self.audit.as_ref().is_none_or(|disk| disk.mark().is_whole).into(),
+            ),
+            (
+                "berth_audit_bytes",
+                "Disk space of the audit trail",
+                count(self.audit.as_ref().map_or(0, Disk::bytes)),
             ),
         ];
         for (name, help, value) in gauges {

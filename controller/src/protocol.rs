@@ -22,6 +22,7 @@ use http::request::Parts;
 use tonic::service::Routes;
 use tracing::{debug, warn};
 
+mod audit;
 mod body;
 mod call;
 mod cbor;
@@ -36,6 +37,7 @@ mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub mod json;
+mod members;
 mod query;
 mod remote_write;
 pub mod schema;
@@ -48,6 +50,7 @@ use fault::Fault;
 use sigv4::{Authorization, Refusal, SESSION_TOKEN};
 
 use crate::api::Api;
+use crate::api::audit::Trail;
 use crate::api::auth::grant::Door;
 use crate::api::auth::{Authenticator, Held, is_open_to_all};
 use crate::api::edge::RequestId;
@@ -67,6 +70,7 @@ pub struct Endpoint {
     channels: Arc<Channels>,
     room: body::Room,
     strangers: body::Room,
+    trail: Trail,
 }
 
 /// Whether the endpoint is served over TLS.
@@ -96,6 +100,7 @@ impl Endpoint {
             authenticator: Arc::clone(&authenticator),
             sessions: api.sessions(),
             conduits: api.conduits(),
+            trail: api.audit(),
             regions: regions.clone(),
             clock: clock.clone(),
             entropy: entropy.clone(),
@@ -107,7 +112,18 @@ impl Endpoint {
         };
         let (room, strangers) = (body::Room::new(BODIES_BYTES), body::Room::new(STRANGERS_BYTES));
         let channels = Arc::new(channels);
-        Self { routes, authenticator, regions, clock, entropy, scheme, channels, room, strangers }
+        Self {
+            routes,
+            authenticator,
+            regions,
+            clock,
+            entropy,
+            scheme,
+            channels,
+            room,
+            strangers,
+            trail: api.audit(),
+        }
     }
 
     /// What to serve.
@@ -216,7 +232,7 @@ fn not_held(error: Error) -> Fault {
 
 async fn serve(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Response {
     let id = RequestId::new(endpoint.entropy.u128());
-    let codec = Codec::of(request.headers());
+    let (codec, claim) = (Codec::of(request.headers()), audit::Claim::of(request.headers()));
     match endpoint.answer(codec, request, &id).await {
         Ok(response) => response,
         Err(fault) => {
@@ -235,6 +251,7 @@ async fn serve(State(endpoint): State<Arc<Endpoint>>, request: Request) -> Respo
                     "a request was rejected"
                 );
             }
+            claim.report(&endpoint.trail, &fault, &id);
             codec.fault(&fault, &id)
         }
     }

@@ -12,6 +12,8 @@ use crate::reconcile::Start;
 pub mod acm;
 mod admin;
 mod application_autoscaling;
+mod audit;
+mod cloudtrail;
 pub mod cloudwatch;
 mod codedeploy;
 pub mod definition;
@@ -38,6 +40,8 @@ pub(crate) static ALL: &[&Definition] = &[
     &scheduling::definition::SERVICE,
     &admin::definition::SERVICE,
     &acm::definition::SERVICE,
+    &audit::definition::SERVICE,
+    &cloudtrail::definition::SERVICE,
     &codedeploy::definition::SERVICE,
     &ec2::definition::SERVICE,
     &ecr::definition::SERVICE,

@@ -45,9 +45,11 @@ use crate::traffic::{Heard, Proxies, heartbeat};
 use crate::wiring::{self, LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
 use crate::{backup, leader, metrics, services, store};
 
+mod audit;
 mod bootstrap;
 mod serve;
 
+use audit::Audit;
 use serve::{
     as_others_see, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
 };
@@ -169,6 +171,8 @@ pub async fn run<L: Listen>(
         shutdown: shutdown.clone(),
     };
     let consensus = Consensus::start(setup).await?;
+    let audit =
+        Audit::start((directory.as_deref(), config.audit_mib), identity, &consensus, &entropy, &shutdown)?;
     let watched = consensus.clone();
     watchdog.require(move || Box::pin(watched.clone().shows_progress(directory.clone())));
     let mut registry = Registry::default();
@@ -181,7 +185,7 @@ pub async fn run<L: Listen>(
         identity,
         &consensus,
         (clock.clone(), entropy.clone()),
-        (archive, metrics, as_others_see(&aws_address, &advertise)),
+        (archive, &audit, metrics, as_others_see(&aws_address, &advertise)),
         &shutdown,
         &mut registry,
     )?;
@@ -216,6 +220,7 @@ pub async fn run<L: Listen>(
     }
     // Calls that are under way wait for consensus, so they end before it does.
     end_within(SERVING_DRAIN, &serving).await;
+    audit.stop().await;
     consensus.stop().await;
     end_within(DRAIN, &shutdown).await;
     entered
@@ -273,7 +278,7 @@ impl Assembled {
         identity: &ClusterIdentity,
         consensus: &Consensus,
         (clock, entropy): (Clock, Entropy),
-        (disk, metrics, aws_address): (Option<Disk>, MetricStore, String),
+        (disk, audit, metrics, aws_address): (Option<Disk>, &Audit, MetricStore, String),
         shutdown: &Shutdown,
         registry: &mut Registry,
     ) -> Result<Self, Error> {
@@ -297,6 +302,7 @@ impl Assembled {
             reconcilers: Arc::clone(&reconciling) as Arc<dyn api::Reconcilers>,
             logs: Arc::new(LogStreams { sessions: sessions.clone(), consensus: consensus.clone() }),
             archive: Arc::new(archive.clone()),
+            audit: audit.trail.clone(),
             conduits: Arc::new(Ways { sessions: sessions.clone(), consensus: consensus.clone() }),
             usage: Arc::new(Usages { sessions: sessions.clone(), consensus: consensus.clone() }),
             proxies: Arc::new(heard.clone()),
@@ -325,6 +331,7 @@ impl Assembled {
             reconciling,
             metrics: metrics.clone(),
             archive: archive.clone(),
+            audit: audit.disk.clone(),
         };
         let others = Routes::new(PeerService::server(consensus.clone(), Arc::new(door)))
             .add_service(AgentsServer::new(sessions.clone()))
@@ -346,8 +353,8 @@ impl Assembled {
             transport,
             shutdown.child(),
         );
-        let aws = console.beside(aws.into_routes());
-        metrics::register(registry, &sessions, consensus.feed(), disk.clone());
+        let aws = api::audit::source::remember(console.beside(aws.into_routes()));
+        metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);
         metrics::reconcilers::register(registry, Arc::clone(&current));
         store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
         let (feed, silent) = (consensus.feed().clone(), leases.clone());

@@ -1,4 +1,5 @@
 //! Data that is stored on the controllers' disks, outside the Raft log.
 
+pub(crate) mod audit;
 pub mod logs;
 pub mod metrics;

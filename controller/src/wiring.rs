@@ -28,7 +28,7 @@ use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 use crate::line::Line;
 use crate::proposer::Proposer;
 use crate::raft::membership::MembershipError;
-use crate::raft::sessions::{LogStream as PeerLogStream, Sessions as PeerSessions};
+use crate::raft::sessions::{AuditStore, LogStream as PeerLogStream, Sessions as PeerSessions};
 use crate::raft::{Consensus, ControllerId, Storage};
 use crate::samples::News;
 use crate::services::cloudwatch::collect;
@@ -82,6 +82,8 @@ pub(crate) struct PeerDoor {
     pub(crate) metrics: MetricStore,
     /// The logs.
     pub(crate) archive: Quorum,
+    /// The audit trail.
+    pub(crate) audit: Option<Disk>,
 }
 
 /// Log streams through the sessions of all controllers.
@@ -329,6 +331,10 @@ impl PeerSessions for PeerDoor {
 
     async fn list_reconcilers(&self) -> Result<Vec<admin::Reconciler>, Status> {
         self.reconciling.here().ok_or_else(|| Status::unavailable("this controller is not the leader"))
+    }
+
+    fn audit(&self) -> Option<&dyn AuditStore> {
+        self.audit.as_ref().map(|disk| disk as _)
     }
 
     async fn store_logs(&self, request: peer::StoreLogsRequest) -> Result<(), Status> {

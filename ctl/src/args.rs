@@ -139,6 +139,8 @@ pub(crate) enum Command {
     /// Show cluster events
     #[command(alias = "event")]
     Events(cmd::events::Events),
+    /// Show the audit trail
+    Audit(cmd::audit::Audit),
     /// Manage clusters
     #[command(subcommand, alias = "clusters")]
     Cluster(cmd::cluster::Cluster),

@@ -7,6 +7,7 @@ use crate::failure::{Exit, Failure};
 pub(crate) mod alarm;
 pub(crate) mod apply;
 pub(crate) mod attribute;
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod completion;
@@ -58,6 +59,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::PortForward(forward) => Box::pin(forward.run(context)).await,
         Command::Logs(logs) => Box::pin(logs.run(context)).await,
         Command::Events(events) => Box::pin(events.run(context)).await,
+        Command::Audit(audit) => Box::pin(audit.run(context)).await,
         Command::Cluster(cluster) => Box::pin(cluster.run(context)).await,
         Command::TaskDefinition(task_definition) => Box::pin(task_definition.run(context)).await,
         Command::Task(task) => Box::pin(task.run(context)).await,

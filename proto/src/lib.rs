@@ -84,6 +84,16 @@ pub mod cloudwatch {
     version!(v1, "berth.cloudwatch.v1");
 }
 
+/// The part of the CloudTrail API that reads the audit trail.
+pub mod cloudtrail {
+    version!(v1, "berth.cloudtrail.v1");
+}
+
+/// What users and roles have called.
+pub mod audit {
+    version!(v1, "berth.audit.v1");
+}
+
 /// The part of the ECR API that lets clients into a registry.
 pub mod ecr {
     version!(v1, "berth.ecr.v1");

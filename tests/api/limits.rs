@@ -1,5 +1,6 @@
 //! Input limits: the generated table, every protocol, and data that an earlier version stored without them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -9,24 +10,47 @@ use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::require_aws_clients;
 use berth_tests::harness::wait::until;
-use prost_reflect::DescriptorPool;
+use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use crate::clients::Clients;
 
 /// Packages of the schema that are not AWS services.
-const OWN: [&str; 6] = ["admin", "agent", "peer", "scheduler", "traffic", "volume"];
+const OWN: [&str; 7] = ["admin", "agent", "audit", "peer", "scheduler", "traffic", "volume"];
 
-#[test]
-fn the_table_of_lengths_matches_botocore() {
-    let Some(python) = require_aws_clients() else { return };
-    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).unwrap();
+/// The AWS operations of the schema, as `PACKAGE.OPERATION`, and their requests.
+fn served() -> Vec<(String, MessageDescriptor)> {
+    let pool = DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).expect("encoded at build time");
     let mut served = Vec::new();
     for service in pool.services() {
         let name = service.package_name().strip_prefix("berth.").and_then(|name| name.split('.').next());
         if let Some(package) = name.filter(|package| !OWN.contains(package)) {
-            served.extend(service.methods().map(|method| format!("{package}.{}", method.name())));
+            served.extend(
+                service.methods().map(|method| (format!("{package}.{}", method.name()), method.input())),
+            );
         }
     }
+    served
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_request_member_of_botocore_is_used_rejected_or_listed_as_irrelevant() {
+    let Some(python) = require_aws_clients() else { return };
+    let fields = |request: MessageDescriptor| -> BTreeMap<String, String> {
+        request.fields().map(|field| (field.json_name().to_owned(), field.name().to_owned())).collect()
+    };
+    let schema: BTreeMap<_, _> =
+        served().into_iter().map(|(name, request)| (name, fields(request))).collect();
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let file = fleet.scratch("schema.json");
+    std::fs::write(&file, serde_json::to_string(&schema).unwrap()).unwrap();
+    Clients::new(&python, &fleet).with("SCHEMA", file.to_str().unwrap()).run("members.py").await;
+    fleet.finish().await;
+}
+
+#[test]
+fn the_table_of_lengths_matches_botocore() {
+    let Some(python) = require_aws_clients() else { return };
+    let served: Vec<_> = served().into_iter().map(|(name, _)| name).collect();
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients/length_table.py");
     output(Command::new(python).arg(program).env("SERVED", served.join(","))).unwrap();
 }

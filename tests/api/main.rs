@@ -8,6 +8,7 @@
 
 mod access;
 mod acme;
+mod audit;
 mod clients;
 mod coverage;
 mod errors;

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod agents;
+mod audit;
 mod blue_green;
 mod command_line;
 mod compose;

@@ -1,5 +1,184 @@
-//! The audit trail's part of the API.
+//! The audit trail's middleware: it observes every call, whatever its protocol, and queues those that are events.
+//!
+//! ```text
+//! call ► failures ► authenticate ► record ► authorise ► handler
+//!           └──────────────┬─────────┘
+//!                        Trail: rate limit ► queue ► redact ► store::audit, four times a second
+//! ```
+//!
+//! A call never waits for the trail. Handlers need no code: [`operation`] derives from the schema what is an event.
 
-// Until authorisation and the audit middleware use it.
-#[allow(dead_code)]
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use berth_model::iam::access_key::Role;
+use berth_process::token;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+mod activity;
+mod event;
+mod limits;
+pub(crate) mod operation;
 pub(crate) mod record;
+mod redact;
+mod resource;
+pub(crate) mod source;
+mod throttle;
+mod trail;
+
+use event::{Call, Failure};
+use limits::MESSAGE_BYTES;
+use operation::{Kind, Operation};
+use record::CallRecord;
+use source::Source;
+pub use trail::Trail;
+
+use super::auth::Principal;
+use super::edge::RequestId;
+use super::error::refused_of;
+use crate::region::{Chosen, Regions};
+
+/// The compression flag and the length before a gRPC message.
+const PREFIX_BYTES: usize = 5;
+
+/// Marks a response that passed [`record`].
+#[derive(Clone, Copy)]
+struct Seen;
+
+/// A call in progress. It is recorded when dropped, so also if its client disconnects: the change may still be committed.
+struct Running {
+    trail: Trail,
+    call: Option<Call>,
+    checks: CallRecord,
+    request: Head,
+}
+
+/// The first bytes of a request body, until they are taken.
+#[derive(Clone, Default)]
+struct Head(Arc<Mutex<Option<Vec<u8>>>>);
+
+/// The layer outside authentication. It records the calls that fail there.
+pub(crate) async fn failures(State(trail): State<Trail>, request: Request, next: Next) -> Response {
+    let (uri, source) = (request.uri().clone(), Source::of(request.extensions(), request.headers()));
+    let id = request.extensions().get::<RequestId>().cloned();
+    let bearer = request.headers().get(token::METADATA).cloned();
+    let response = next.run(request).await;
+    if response.extensions().get::<Seen>().is_none()
+        && let Some(status) = Status::from_header_map(response.headers())
+        && status.code() == Code::Unauthenticated
+    {
+        let bearer = bearer.as_ref().and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let key = bearer.and_then(|bearer| token::access_key_id(bearer).ok());
+        let code = refused_of(&status).name;
+        trail.authentication_failed(source, Some(uri.path()), key.as_deref(), code, id);
+    }
+    response
+}
+
+/// The layer outside authorisation. It records changes, secret reads and denials.
+pub(crate) async fn record(
+    State((trail, regions)): State<(Trail, Regions)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let principal = request.extensions().get::<Principal>();
+    let is_peer = principal.is_some_and(|principal| principal.role == Role::Peer);
+    let operation = operation::at(request.uri().path());
+    let Some(operation) = operation.filter(|operation| !(is_peer && operation.package == "peer")) else {
+        return next.run(request).await;
+    };
+    let call = Call {
+        principal: principal.cloned(),
+        region: region(&request, &regions).filter(|_| !operation.is_global()),
+        request_id: request.extensions().get::<RequestId>().cloned(),
+        failure: Some(Failure::cancelled()),
+        ..Call::new(Some(operation), Source::of(request.extensions(), request.headers()))
+    };
+    let mut running =
+        Running { trail, call: Some(call), checks: CallRecord::default(), request: Head::default() };
+    request.extensions_mut().insert(running.checks.clone());
+    if operation.kind != Kind::Routine {
+        request = request.map(|body| running.request.watch(body));
+    }
+    let response = next.run(request).await;
+    let mut response = running.finish(operation, response).await;
+    response.extensions_mut().insert(Seen);
+    response
+}
+
+/// The region of a call, unless it is the deployment's own. The region layer runs later.
+fn region(request: &Request, regions: &Regions) -> Option<String> {
+    let named = || regions.choose(request.headers().get(berth_process::region::METADATA)?.to_str().ok()?);
+    let chosen = request.extensions().get::<Chosen>().cloned().or_else(named)?;
+    chosen.0.map(|region| region.to_string())
+}
+
+/// The first message of a gRPC body, if it is complete, uncompressed and within the limit.
+fn first_message(body: &[u8]) -> Option<Bytes> {
+    let ([0, length @ ..], rest) = body.split_first_chunk::<PREFIX_BYTES>()? else { return None };
+    let length =
+        usize::try_from(u32::from_be_bytes(*length)).ok().filter(|length| *length <= MESSAGE_BYTES)?;
+    rest.get(..length).map(Bytes::copy_from_slice)
+}
+
+// === impl Running ===
+
+impl Running {
+    async fn finish(&mut self, operation: &Operation, response: Response) -> Response {
+        let Some(call) = &mut self.call else { return response };
+        let status = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
+        call.failure = status.as_ref().map(Failure::of);
+        if status.is_some() || operation.is_stream || !operation.kind.may_be_event() {
+            return response;
+        }
+        // The handler has returned, so the one message is already in memory.
+        let (parts, body) = response.into_parts();
+        let body = match body.collect().await {
+            Ok(body) => body,
+            Err(error) => return Status::from_error(error.into_inner()).into_http(),
+        };
+        let trailers = body.trailers().cloned().map(Ok);
+        let bytes = body.to_bytes();
+        call.response = first_message(&bytes);
+        Response::from_parts(parts, Body::new(Full::new(bytes).with_trailers(std::future::ready(trailers))))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(mut call) = self.call.take() {
+            call.checks = self.checks.take();
+            let head = self.request.take();
+            self.trail.observe(call, || first_message(&head));
+        }
+    }
+}
+
+// === impl Head ===
+
+impl Head {
+    fn watch(&self, body: Body) -> Body {
+        *self.0.lock() = Some(Vec::new());
+        let head = self.clone();
+        Body::new(body.map_frame(move |frame| {
+            if let (Some(head), Some(data)) = (head.0.lock().as_mut(), frame.data_ref()) {
+                let room = (PREFIX_BYTES + MESSAGE_BYTES).saturating_sub(head.len());
+                head.extend_from_slice(&data[..data.len().min(room)]);
+            }
+            frame
+        }))
+    }
+
+    fn take(&self) -> Vec<u8> {
+        self.0.lock().take().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -157,6 +157,11 @@ fn code_of(exception: Exception) -> Code {
         | Exception::MissingRequiredParameter
         | Exception::InvalidParameterCombination
         | Exception::InvalidNextToken
+        | Exception::InvalidLookupAttributes
+        | Exception::InvalidTimeRange
+        | Exception::InvalidMaxResults
+        | Exception::InvalidLookupToken
+        | Exception::InvalidEventCategory
         | Exception::InvalidFormat
         | Exception::PlatformUnknown => Code::InvalidArgument,
         Exception::ParameterNotFound

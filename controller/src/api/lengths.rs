@@ -66,6 +66,7 @@ fn exception(operation: &Operation, path: &str) -> Exception {
         }
         ("acm", _) if path.starts_with("Tags") => Exception::InvalidParameter,
         ("acm" | "autoscaling" | "ssm", _) => Exception::Validation,
+        ("cloudtrail", _) => Exception::InvalidLookupAttributes,
         ("cloudwatch", _) => Exception::InvalidParameterValue,
         ("discovery", _) => Exception::InvalidInput,
         // The query protocol renames it to ValidationError.

@@ -31,6 +31,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "actions.js",
     "api.js",
     "archive.js",
+    "audit.js",
     "cluster.js",
     "definitions.js",
     "explain.js",

@@ -53,7 +53,11 @@ pub(super) async fn login(State(console): State<Arc<Console>>, request: Request)
         let body = console.strangers.collect(body).await?;
         let proof =
             serde_json::from_slice(&body.bytes).map_err(|error| Fault::malformed(error.to_string()))?;
-        console.enter(proof, now).inspect_err(|_| console.attempts.note(from, now))
+        let key =
+            if let Proof::Key { access_key_id, .. } = &proof { Some(access_key_id.clone()) } else { None };
+        let entered = console.enter(proof, now).inspect_err(|_| console.attempts.note(from, now));
+        console.trail.console_login(entered.as_ref().map_err(|fault| (key.as_deref(), fault.name.as_str())));
+        entered
     };
     match entered.await {
         Ok(principal) => {
@@ -113,10 +117,12 @@ impl Console {
             return Err(Fault::new("UnrecognizedClientException", "You are not logged in."));
         };
         let held = self.authenticator.credentials(id, Some(token), self.clock.unix_ms());
-        let held = held.map_err(|error| Fault::from(&error.into_status()))?;
+        let rejected =
+            |fault: &Fault| self.trail.unauthenticated(None, Some(id), &fault.name, &self.request_id());
+        let held = held.map_err(|error| Fault::from(&error.into_status())).inspect_err(rejected)?;
         // The token goes with every request that is signed with it, and its secret with none.
         let is_right: bool = held.secret.as_bytes().ct_eq(secret.as_bytes()).into();
-        if is_right { Ok(held.principal) } else { Err(not_known()) }
+        is_right.then_some(held.principal).ok_or_else(not_known).inspect_err(rejected)
     }
 
     fn enter(&self, proof: Proof, now_unix_ms: i64) -> Result<Principal, Fault> {

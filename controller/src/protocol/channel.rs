@@ -64,6 +64,7 @@ pub(super) struct Parts {
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) sessions: Sessions,
     pub(super) conduits: Arc<dyn ConduitSource>,
+    pub(super) trail: crate::api::audit::Trail,
     pub(super) regions: Regions,
     pub(super) clock: Clock,
     pub(super) entropy: Entropy,
@@ -86,6 +87,7 @@ impl Channels {
         let Some((granted, principal)) = granted.filter(|(granted, _)| granted.session_id == session_id)
         else {
             debug!(session = session_id, "rejected a data channel: invalid token");
+            self.parts.trail.invalid_session_token(connection.get());
             return;
         };
         match self.parts.sessions.resume(&session_id, Line::of_socket(socket)).await {

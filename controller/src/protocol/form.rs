@@ -73,10 +73,16 @@ impl Node {
                 Some(member) => drop(members.insert(name, node.member(member, unknown))),
                 // So clients say that they say nothing.
                 None if node.is_blank() => {}
+                None if message.absent(&name).is_some() => drop(members.insert(name, node.texts())),
                 None => *unknown = Some(name),
             }
         }
         Value::Object(members)
+    }
+
+    /// All texts in it, as nested lists.
+    fn texts(&self) -> Value {
+        self.text.iter().cloned().map(Value::String).chain(self.parts.values().map(Self::texts)).collect()
     }
 
     fn is_blank(&self) -> bool {

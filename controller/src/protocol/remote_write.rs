@@ -46,10 +46,12 @@ pub(super) async fn write(State(endpoint): State<Arc<Endpoint>>, request: Reques
         let said = "Remote write 2.0 is not supported: use 1.0.";
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, said).into_response();
     }
+    let claim = super::audit::Claim::of(request.headers());
     match endpoint.take(request, &id).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(fault) => {
             debug!(request_id = %id, exception = fault.name, error = fault.message, "samples were rejected");
+            claim.report(&endpoint.trail, &fault, &id);
             let status = match fault.name.as_str() {
                 error::THROTTLING => StatusCode::TOO_MANY_REQUESTS,
                 _ => fault.status(),

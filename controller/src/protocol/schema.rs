@@ -13,6 +13,7 @@ use prost_reflect::{
     DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
 };
 
+use super::members::{self, Absent};
 use crate::services;
 
 /// The messages of every package that an AWS client can reach.
@@ -32,6 +33,7 @@ pub(super) struct Message {
     pub(super) members: Vec<Member>,
     by_json_name: HashMap<Box<str>, usize>,
     by_number: Vec<Option<usize>>,
+    absent: Vec<Absent>,
 }
 
 /// One member of a message.
@@ -131,7 +133,12 @@ impl Schema {
         let descriptors: Vec<_> = pool.all_messages().filter(known).collect();
         let names = (first..).zip(&descriptors);
         let by_name = names.map(|(index, message)| (message.full_name().to_owned(), index)).collect();
-        let builder = Builder { options: Options::of(&pool), by_name: &by_name, extent };
+        let builder = Builder {
+            options: Options::of(&pool),
+            by_name: &by_name,
+            extent,
+            absent: members::by_message(&pool),
+        };
         let messages = descriptors.iter().map(|message| builder.message(message)).collect();
         Self { messages, by_name }
     }
@@ -146,6 +153,11 @@ fn is_served(package: &str) -> bool {
 impl Message {
     pub(super) fn by_json_name(&self, name: &str) -> Option<&Member> {
         self.by_json_name.get(name).map(|index| &self.members[*index])
+    }
+
+    /// The member of this name that AWS has and the schema lacks.
+    pub(super) fn absent(&self, name: &str) -> Option<&Absent> {
+        self.absent.iter().find(|absent| absent.name == name)
     }
 
     /// The member and its place among the others.
@@ -183,6 +195,7 @@ struct Builder<'a> {
     options: Options,
     by_name: &'a BTreeMap<String, Index>,
     extent: Extent,
+    absent: BTreeMap<String, Vec<Absent>>,
 }
 
 /// How much of a message is there.
@@ -221,7 +234,8 @@ impl Builder<'_> {
         let by_json_name = places().map(|(index, member)| (member.json_name.clone(), index)).collect();
         let last = members.last().map_or(0, |member| member.number);
         let by_number = (0..=last).map(|number| members.iter().position(|member| member.number == number));
-        Message { by_number: by_number.collect(), by_json_name, members }
+        let absent = self.absent.get(message.full_name()).cloned().unwrap_or_default();
+        Message { by_number: by_number.collect(), by_json_name, members, absent }
     }
 
     fn member(&self, field: &FieldDescriptor, is_answer: bool) -> Member {

@@ -31,7 +31,9 @@ static OPERATIONS: LazyLock<BTreeMap<(&'static str, String), Operation>> = LazyL
 
 /// The service of an `X-Amz-Target` and the operation's name in it.
 pub fn of_target(target: &str) -> Option<(&'static AwsService, &str)> {
-    let (prefix, operation) = target.split_once('.')?;
+    let (prefix, operation) = target.rsplit_once('.')?;
+    // Some clients put a namespace before CloudTrail's prefix.
+    let prefix = prefix.rsplit('.').next()?;
     let mut spoken = services::aws().filter(|service| !service.target_prefix.is_empty());
     let service = spoken.find(|service| service.target_prefix == prefix)?;
     Some((service, operation))

@@ -38,7 +38,7 @@ use super::membership::MembershipError;
 use super::network::{SnapshotChunk, decode, encode};
 use super::peers::{FOR, NOT_PROPOSED};
 use super::read_index::Index;
-use super::sessions::{LogStream, Sessions};
+use super::sessions::{AuditStore, LogStream, Sessions};
 use super::submit::{Answer, Refusal};
 use crate::conduit::Outputs;
 use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
@@ -90,6 +90,10 @@ impl PeerService {
         let submitter = self.consensus.submitter();
         let admitted = submitter.admit().ok_or(Refusal::Overloaded)?;
         submitter.submit(envelope, term, admitted).await
+    }
+
+    fn audit(&self) -> Result<&dyn AuditStore, Status> {
+        self.sessions.audit().ok_or_else(|| Status::unimplemented("this controller has no audit trail"))
     }
 
     /// Refuses what only the leader may do.
@@ -352,6 +356,30 @@ impl Peers for PeerService {
         self.open(request)?;
         let reconcilers = self.sessions.list_reconcilers().await?;
         Ok(Response::new(ListReconcilersResponse { reconcilers }))
+    }
+
+    async fn store_audit(
+        &self,
+        request: Request<StoreLogsRequest>,
+    ) -> Result<Response<StoreLogsResponse>, Status> {
+        let message = self.open(request)?;
+        self.audit()?.store_audit(message).await.map(|()| Response::new(StoreLogsResponse {}))
+    }
+
+    async fn read_audit(
+        &self,
+        request: Request<ReadLogEventsRequest>,
+    ) -> Result<Response<ReadLogEventsResponse>, Status> {
+        let message = self.open(request)?;
+        self.audit()?.read_audit(message).await.map(Response::new)
+    }
+
+    async fn copy_audit(
+        &self,
+        request: Request<CopyLogsRequest>,
+    ) -> Result<Response<CopyLogsResponse>, Status> {
+        let message = self.open(request)?;
+        self.audit()?.copy_audit(message).await.map(Response::new)
     }
 
     async fn store_logs(

@@ -21,6 +21,19 @@ use crate::samples::News;
 /// A stream of log chunks.
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
 
+/// This controller's part of the audit trail.
+#[tonic::async_trait]
+pub trait AuditStore: Send + Sync {
+    /// Stores records.
+    async fn store_audit(&self, request: StoreLogsRequest) -> Result<(), Status>;
+
+    /// Reads records.
+    async fn read_audit(&self, request: ReadLogEventsRequest) -> Result<ReadLogEventsResponse, Status>;
+
+    /// A page of all records, for a controller that may lack them.
+    async fn copy_audit(&self, request: CopyLogsRequest) -> Result<CopyLogsResponse, Status>;
+}
+
 /// What other controllers want of the agents' sessions: on the leader who is alive, elsewhere a task's logs.
 #[tonic::async_trait]
 pub trait Sessions: Send + Sync + 'static {
@@ -101,6 +114,11 @@ pub trait Sessions: Send + Sync + 'static {
     /// What the reconcilers here last did; refused when this controller does not lead.
     async fn list_reconcilers(&self) -> Result<Vec<Reconciler>, Status> {
         Err(Status::unavailable("no reconcilers run on this controller"))
+    }
+
+    /// The audit trail on the disk here.
+    fn audit(&self) -> Option<&dyn AuditStore> {
+        None
     }
 
     /// Keeps log events on the disk here.

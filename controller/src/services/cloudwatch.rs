@@ -72,8 +72,11 @@ impl Metrics for Handlers {
         &self,
         request: Request<pb::ListMetricsRequest>,
     ) -> Answer<pb::ListMetricsResponse> {
-        let answer = self.measured(request, |request, _, source, _| {
+        let answer = self.measured(request, |request, view, source, _| {
             let page = samples::list(request, source)?;
+            if request.owning_account.as_ref().is_some_and(|account| *account != view.scope().account) {
+                return Ok(pb::ListMetricsResponse::default());
+            }
             Ok(pb::ListMetricsResponse { metrics: page.items, next_token: page.next_token })
         });
         answer.await
@@ -156,6 +159,10 @@ impl Alarms for Handlers {
         let now = self.shared().now();
         let answer = self.read(request, |request, view| {
             let page = describe::history(request, view, now)?;
+            // No alarm has contributors.
+            if !request.alarm_contributor_id().is_empty() {
+                return Ok(pb::DescribeAlarmHistoryResponse::default());
+            }
             Ok(pb::DescribeAlarmHistoryResponse {
                 alarm_history_items: page.items,
                 next_token: page.next_token,

@@ -42,6 +42,13 @@ impl Logs for Handlers {
         let mut ids = Vec::new();
         let answer = self.read(request, |request, view| {
             let page = validate::describe(request, view)?;
+            let accounts = &request.account_identifiers;
+            if request.include_linked_accounts()
+                && !accounts.is_empty()
+                && !accounts.contains(&view.scope().account)
+            {
+                return Ok(pb::DescribeLogGroupsResponse::default());
+            }
             ids.extend(page.items.iter().map(|group| group.id));
             let log_groups = page.items.iter().map(|group| group_of(group, view)).collect();
             Ok(pb::DescribeLogGroupsResponse { log_groups, next_token: page.next_token })

@@ -129,7 +129,7 @@ impl TaskEndpoints for Handlers {
         let role = workload.execution_role().map(|role| {
             ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
         });
-        let places = Places { home: &view, deployment: &deployment, role };
+        let places = Places { home: &view, deployment: &deployment, role, record: record.as_ref() };
         let found = self.shared().container_secrets(&request.container, (&task, &definition), &places)?;
         Ok(Response::new(found))
     }

@@ -21,6 +21,7 @@ mod copy;
 mod disk;
 pub(crate) mod fill;
 mod key;
+mod kind;
 mod merge;
 mod quorum;
 mod read;
@@ -30,6 +31,7 @@ mod writer;
 
 pub use disk::{Disk, OpenError};
 pub use fill::fill;
+pub use kind::Kind;
 pub use quorum::Quorum;
 pub use sweep::sweep;
 pub use writer::{WriteError, Writer};

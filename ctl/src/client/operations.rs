@@ -5,8 +5,12 @@ use std::pin::Pin;
 use berth_proto::admin::v1 as admin;
 use berth_proto::admin::v1::access_client::AccessClient;
 use berth_proto::admin::v1::admin_client::AdminClient;
+use berth_proto::audit::v1 as audit;
+use berth_proto::audit::v1::audit_client::AuditClient;
 use berth_proto::autoscaling::v1 as autoscaling;
 use berth_proto::autoscaling::v1::scalable_targets_client::ScalableTargetsClient;
+use berth_proto::cloudtrail::v1 as cloudtrail;
+use berth_proto::cloudtrail::v1::trails_client::TrailsClient;
 use berth_proto::cloudwatch::v1 as cloudwatch;
 use berth_proto::cloudwatch::v1::alarms_client::AlarmsClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
@@ -128,6 +132,14 @@ operations! { ecs, ClustersClient:
     UpdateClusterRequest => UpdateClusterResponse by update_cluster, safe;
     DeleteClusterRequest => DeleteClusterResponse by delete_cluster, safe;
 }
+
+operations! { cloudtrail, TrailsClient: LookupEventsRequest => LookupEventsResponse by lookup_events, safe; }
+described! { "berth.cloudtrail.v1", cloudtrail: LookupEventsRequest, LookupEventsResponse }
+
+operations! { audit, AuditClient:
+    ListAccessActivityRequest => ListAccessActivityResponse by list_access_activity, safe;
+}
+described! { "berth.audit.v1", audit: ListAccessActivityRequest, ListAccessActivityResponse }
 
 operations! { volume, VolumesClient:
     DescribeVolumesRequest => VolumesResponse by describe_volumes, safe;

@@ -12,6 +12,8 @@ mod simulate;
 pub(crate) enum Iam {
     /// Show whether a key, user or role may perform actions, and which statement decides
     Simulate(simulate::Simulate),
+    /// Print a least-privilege policy for what a role has called
+    Suggest(super::audit::suggest::Suggest),
 }
 
 // === impl Iam ===
@@ -20,6 +22,7 @@ impl Iam {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         match self {
             Self::Simulate(simulate) => simulate.run(context).await,
+            Self::Suggest(suggest) => suggest.run(context).await,
         }
     }
 }

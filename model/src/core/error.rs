@@ -225,6 +225,16 @@ pub enum Exception {
     InvalidParameterCombination,
     /// A page of metrics or alarms cannot be found.
     InvalidNextToken,
+    /// The attributes of a CloudTrail lookup are not valid.
+    InvalidLookupAttributes,
+    /// Its start is after its end.
+    InvalidTimeRange,
+    /// Its page size is out of range.
+    InvalidMaxResults,
+    /// Its pagination token is not valid.
+    InvalidLookupToken,
+    /// Its event category is unknown.
+    InvalidEventCategory,
     /// No such alarm.
     AlarmNotFound,
     /// There are as many alarms as there may be.
@@ -364,6 +374,11 @@ impl Exception {
             Self::MissingRequiredParameter => "MissingRequiredParameterException",
             Self::InvalidParameterCombination => "InvalidParameterCombinationException",
             Self::InvalidNextToken => "InvalidNextToken",
+            Self::InvalidLookupAttributes => "InvalidLookupAttributesException",
+            Self::InvalidTimeRange => "InvalidTimeRangeException",
+            Self::InvalidMaxResults => "InvalidMaxResultsException",
+            Self::InvalidLookupToken => "InvalidNextTokenException",
+            Self::InvalidEventCategory => "InvalidEventCategoryException",
             Self::AlarmNotFound => "ResourceNotFound",
             Self::AlarmLimitExceeded => "LimitExceededFault",
             Self::InvalidFormat => "InvalidFormatFault",

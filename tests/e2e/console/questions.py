@@ -201,4 +201,5 @@ def main():
     print("all well", flush=True)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -12,7 +12,7 @@ use berth_model::state::View;
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
 use super::workload::read_of;
-use crate::api::audit::record::{CallRecord, Verdict};
+use crate::api::audit::record::{CallRecord, Checked, Verdict};
 
 /// The execution role of one task.
 pub(crate) struct ExecutionRole<'a> {
@@ -21,6 +21,13 @@ pub(crate) struct ExecutionRole<'a> {
     home: &'a View,
     deployment: &'a View,
     record: Option<&'a CallRecord>,
+}
+
+/// Names a source in the audit event of a task that has no execution role.
+pub(crate) fn note_unchecked(source: &Source<'_>, home: &View, deployment: &View, record: &CallRecord) {
+    let (action, resource) = read_of(source, home, deployment);
+    let (action, resource) = (action.to_owned(), resource.arn);
+    record.note(Checked { action, resource, verdict: Verdict::Allowed, reason: String::new() });
 }
 
 // === impl ExecutionRole ===

@@ -1,4 +1,5 @@
 //! From JSON to the bytes of a message. Unknown members are skipped and a null one counts as absent, as AWS does.
+//! Members that AWS has and the schema lacks are checked against `members.txt`.
 
 use std::fmt::Write as _;
 
@@ -54,6 +55,8 @@ impl Reader {
         for (name, value) in members.iter().filter(|(_, value)| !value.is_null()) {
             if let Some(member) = message.by_json_name(name) {
                 self.at(name, |reader| reader.member(member, value, out))?;
+            } else if message.absent(name).is_some_and(|absent| !absent.accepts(value)) {
+                return Err(Mistake::Constraint(format!("The parameter {name} is not supported.")));
             }
         }
         Ok(())

@@ -12,7 +12,8 @@ use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use tonic::{Code, Status};
 
-use crate::api::authorization::execution::ExecutionRole;
+use crate::api::audit::record::CallRecord;
+use crate::api::authorization::execution::{ExecutionRole, note_unchecked};
 use crate::api::handlers::Shared;
 
 /// How the ECS agent begins what it says.
@@ -26,6 +27,7 @@ pub(super) struct Places<'a> {
     pub(super) deployment: &'a View,
     /// The task's execution role, if it has one.
     pub(super) role: Option<ExecutionRole<'a>>,
+    pub(super) record: Option<&'a CallRecord>,
 }
 
 // === impl Places ===
@@ -48,7 +50,11 @@ impl Places<'_> {
 
     /// The region that has it, if the execution role may read it.
     fn of(&self, reference: &str, source: &Source<'_>) -> Result<View, String> {
-        self.role.as_ref().map_or(Ok(()), |role| role.check(source))?;
+        match (&self.role, self.record) {
+            (Some(role), _) => role.check(source)?,
+            (None, Some(record)) => note_unchecked(source, self.home, self.deployment, record),
+            (None, None) => {}
+        }
         Ok(self.deployment.where_is(reference, self.home))
     }
 }

@@ -116,6 +116,7 @@ impl Controller {
             proxies: Arc::new(Output),
             metrics: Arc::new(Measured(MetricStore::open(None))),
             archive: Arc::new(Output),
+            audit: crate::api::audit::Trail::new(None, Default::default(), clock.clone(), entropy.clone()),
             clock: clock.clone(),
             entropy,
             policy: berth_model::plan::Policy::default(),

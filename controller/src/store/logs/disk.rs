@@ -14,12 +14,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::slices::Slices;
 use super::writer::{Change, Order, WriteError, Writer};
-use super::{copy, key, read};
+use super::{Kind, copy, key, read};
 use crate::budget::Space;
 use crate::limits::{ARCHIVE_CACHE_BYTES, ARCHIVE_READS, ARCHIVE_WRITES};
-
-/// The directory below the data directory that belongs to the archive.
-const DIR: &str = "logs";
 
 /// The least that fjall takes. Twice what the memtables of a few slices hold.
 const JOURNAL_BYTES: u64 = 64 << 20;
@@ -33,6 +30,7 @@ pub struct Disk {
 
 /// The files, which have to be opened anew after a write has failed: fjall takes none after it.
 pub(super) struct Files {
+    pub(super) kind: Kind,
     path: PathBuf,
     most_bytes: u64,
     opened: RwLock<Option<Arc<Inner>>>,
@@ -85,8 +83,14 @@ pub struct OpenError {
 impl Disk {
     /// Opens or creates the archive below `data_dir`. Nothing is written before the writer runs.
     pub fn open(data_dir: &Path, most_bytes: u64) -> Result<(Self, Writer), OpenError> {
-        let path = data_dir.join(DIR);
+        Self::open_as(Kind::Logs, data_dir, most_bytes)
+    }
+
+    /// The same for an archive of any kind.
+    pub fn open_as(kind: Kind, data_dir: &Path, most_bytes: u64) -> Result<(Self, Writer), OpenError> {
+        let path = data_dir.join(kind.name());
         let files = Files {
+            kind,
             path: path.clone(),
             most_bytes,
             opened: RwLock::default(),
@@ -171,6 +175,11 @@ impl Disk {
         page.map_err(|error| WriteError::Disk(Arc::new(error)))
     }
 
+    /// Which archive it is, for log lines.
+    pub(super) fn name(&self) -> &'static str {
+        self.files.kind.name()
+    }
+
     /// What may be missing here.
     pub fn mark(&self) -> pb::LogArchiveMark {
         self.files.known.read().mark
@@ -248,7 +257,7 @@ impl Files {
 
     /// What the slices may have now.
     pub(super) fn allowance(&self, space: Space, used: u64) -> u64 {
-        space.allowance(used, self.most_bytes)
+        self.kind.allowance(space, used, self.most_bytes)
     }
 }
 

@@ -70,6 +70,7 @@ pub async fn fill(disk: Disk, others: impl Others, entropy: Entropy) {
             Err(Stopped::Changed) => {}
             Err(error) => {
                 tracing::info!(
+                    archive = disk.name(),
                     error = %berth_process::telemetry::chain(&error),
                     "logs have not been copied from the other controllers yet"
                 );
@@ -121,7 +122,7 @@ async fn copy(disk: &Disk, others: &impl Others, voters: &Voters) -> Result<(), 
     if is_done(disk, voters) {
         let voters = disk.mark().voters_since;
         disk.order(Change::Mark(Mark { is_whole: true, voters, voters_since: 0 })).await?;
-        tracing::info!(voters, "this controller has copied all logs");
+        tracing::info!(archive = disk.name(), voters, "this controller has copied all logs");
         return Ok(());
     }
     failure.map_or(Ok(()), Err)

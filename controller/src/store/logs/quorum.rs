@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::{Response, async_trait};
 
 use super::fill::{Others, Voters};
-use super::{Disk, completeness, merge};
+use super::{Disk, Kind, completeness, merge};
 use crate::error::Unavailable;
 use crate::limits::{ARCHIVE_COPIES, ARCHIVE_STREAMS_PER_LIST};
 use crate::raft::membership::Member;
@@ -32,6 +32,7 @@ const STRAGGLERS: Duration = Duration::from_millis(200);
 /// The archive of all controllers. Cheap to clone.
 #[derive(Clone)]
 pub struct Quorum {
+    kind: Kind,
     consensus: Consensus,
     /// None in a simulation, which keeps no logs.
     disk: Option<Disk>,
@@ -45,7 +46,13 @@ pub struct Quorum {
 impl Quorum {
     /// The archive of the controllers that take part in `consensus`, of which this one has `disk`.
     pub fn new(consensus: Consensus, disk: Option<Disk>, shutdown: Shutdown) -> Self {
-        Self { consensus, disk, copies: Arc::default(), shutdown }
+        Self { kind: Kind::Logs, consensus, disk, copies: Arc::default(), shutdown }
+    }
+
+    /// The same for an archive of another kind.
+    #[must_use]
+    pub fn of(self, kind: Kind) -> Self {
+        Self { kind, ..self }
     }
 
     /// This controller's part.
@@ -59,15 +66,15 @@ impl Quorum {
         (number, members.into_iter().filter(|member| member.voter).collect())
     }
 
-    /// Sends events to one controller, this one or another; whether it has them on its disk.
+    /// Sends events to one controller, this one or another; false if its version has no archive of this kind.
     fn copy(
         &self,
         member: &Member,
         request: pb::StoreLogsRequest,
-    ) -> BoxFuture<'static, Result<(), Unavailable>> {
+    ) -> BoxFuture<'static, Result<bool, Unavailable>> {
         if member.id == self.consensus.id() {
             let disk = self.disk().cloned();
-            return async move { disk?.store(request).await.map_err(unavailable) }.boxed();
+            return async move { disk?.store(request).await.map(|()| true).map_err(unavailable) }.boxed();
         }
         let copies = Arc::clone(
             self.copies.lock().entry(member.id).or_insert_with(|| Arc::new(Semaphore::new(ARCHIVE_COPIES))),
@@ -79,13 +86,13 @@ impl Quorum {
             );
             return futures::future::ready(Err(Unavailable(text))).boxed();
         };
-        let mut peer = self.consensus.peer_at(&member.address);
+        let (kind, peer) = (self.kind, self.consensus.peer_at(&member.address));
         async move {
             let _permit = permit;
             let mut request = tonic::Request::new(request);
             request.set_timeout(STORE_TIMEOUT);
-            match tokio::time::timeout(STORE_TIMEOUT, peer.store_logs(request)).await {
-                Ok(Ok(_)) => Ok(()),
+            match tokio::time::timeout(STORE_TIMEOUT, kind.store(peer, request)).await {
+                Ok(Ok(is_stored)) => Ok(is_stored),
                 Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
                 Err(late) => Err(unavailable(late)),
             }
@@ -152,12 +159,14 @@ impl LogArchive for Quorum {
         }
         drop(sender);
         let (mut kept, mut failure) = (0, Unavailable("no controller is available".into()));
+        // An older controller counts if another has the events: it copies them once it is upgraded.
+        let mut is_on_disk = false;
         while let Some(answer) = answers.recv().await {
             match answer {
-                Ok(()) => kept += 1,
+                Ok(is_stored) => (kept, is_on_disk) = (kept + 1, is_on_disk || is_stored),
                 Err(error) => failure = error,
             }
-            if kept >= majority {
+            if kept >= majority && is_on_disk {
                 return Ok(());
             }
         }
@@ -172,10 +181,9 @@ impl LogArchive for Quorum {
             let request = request.clone();
             async move { disk.read(request).await.map_err(unavailable) }.boxed()
         };
-        let there = |mut peer: PeerClient| {
-            let request = request.clone();
-            async move { peer.read_log_events(request).await.map(Response::into_inner).map_err(refused) }
-                .boxed()
+        let there = |peer: PeerClient| {
+            let (kind, request) = (self.kind, request.clone());
+            async move { kind.read(peer, request).await.map_err(refused) }.boxed()
         };
         Ok(merge::events(&request, self.ask(here, there).await?))
     }
@@ -249,9 +257,9 @@ impl Others for Quorum {
         address: &str,
         request: pb::CopyLogsRequest,
     ) -> Result<pb::CopyLogsResponse, Unavailable> {
-        let mut peer = self.consensus.peer_at(address);
-        match tokio::time::timeout(PAGE_TIMEOUT, peer.copy_logs(request)).await {
-            Ok(answer) => answer.map(Response::into_inner).map_err(refused),
+        let peer = self.consensus.peer_at(address);
+        match tokio::time::timeout(PAGE_TIMEOUT, self.kind.page(peer, request)).await {
+            Ok(answer) => answer.map_err(refused),
             Err(late) => Err(unavailable(late)),
         }
     }

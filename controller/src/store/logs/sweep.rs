@@ -42,10 +42,19 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
         let Ok(view) = consensus.linearize().await else { continue };
         let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
-        let expiry = Expiry::new(groups.map(|group| (group.id, group.expired_before(now))));
-        for change in [Change::Expire(expiry), Change::Collect] {
+        let groups: Vec<_> = groups.map(|group| (group.id, group.expired_before(now))).collect();
+        disk.expire(groups).await;
+    }
+}
+
+// === impl Disk ===
+
+impl Disk {
+    /// Removes the events of each group that are older than its time, and all events of other groups.
+    pub(crate) async fn expire(&self, groups: impl IntoIterator<Item = (u64, Option<Timestamp>)>) {
+        for change in [Change::Expire(Expiry::new(groups)), Change::Collect] {
             // The writer tells what went wrong.
-            let _ = disk.order(change).await;
+            let _ = self.order(change).await;
         }
     }
 }

@@ -147,6 +147,7 @@ impl Writer {
     fn tell(&mut self, error: &WriteError) {
         if self.told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
             tracing::error!(
+                archive = self.files.kind.name(),
                 error = %berth_process::telemetry::chain(error),
                 "cannot store logs on this controller; other functions are not affected"
             );
@@ -198,14 +199,15 @@ fn make_room(files: &Files, inner: &Inner) -> Result<(), WriteError> {
     let space = files.space().map_err(failed)?;
     let gone = inner.slices.make_room(files.allowance(space, inner.slices.bytes()))?;
     if gone > 0 {
-        tracing::warn!(slices = gone, "the log archive is full; dropped the oldest events");
+        tracing::warn!(
+            archive = files.kind.name(),
+            slices = gone,
+            "the log archive is full; dropped the oldest events"
+        );
     }
     let space = if gone > 0 { files.space().map_err(failed)? } else { space };
-    if space.is_used_up() {
-        Err(WriteError::Full { free: space.free, reserve: space.reserve() })
-    } else {
-        Ok(())
-    }
+    let reserve = files.kind.floor(space);
+    if space.free < reserve { Err(WriteError::Full { free: space.free, reserve }) } else { Ok(()) }
 }
 
 /// What is written together.

@@ -8,6 +8,7 @@ use crate::codedeploy::{Command as Change, Deployment};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::ServiceDeploymentId;
+use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
 use crate::ecs::service::rollout::{HookStatus, ServiceDeployment, ServiceDeploymentStatus, StopKind};
@@ -282,7 +283,10 @@ pub fn list(request: &pb::ListDeploymentsRequest, view: &State) -> Vec<String> {
     let is_asked = |deployment: &&Deployment| {
         let fits = |asked: &Option<String>, own: &str| asked.as_deref().is_none_or(|asked| asked == own);
         let status = status(record(deployment, view));
-        fits(&request.application_name, deployment.spec.application_name())
+        let range = request.create_time_range.unwrap_or_default();
+        range.start.is_none_or(|start| Timestamp::from_message(&start) <= deployment.created_at)
+            && range.end.is_none_or(|end| deployment.created_at <= Timestamp::from_message(&end))
+            && fits(&request.application_name, deployment.spec.application_name())
             && fits(&request.deployment_group_name, deployment.spec.deployment_group_name())
             && (request.include_only_statuses.is_empty()
                 || request.include_only_statuses.iter().any(|asked| asked == status))

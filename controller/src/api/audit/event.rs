@@ -1,0 +1,327 @@
+//! A call, and its record in CloudTrail's format. Source: CloudTrail user guide, "CloudTrail record contents".
+
+use berth_model::core::arn::Scope;
+use berth_model::iam::access_key::Role;
+use bytes::Bytes;
+use prost_reflect::{DynamicMessage, MessageDescriptor};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::super::auth::Principal;
+use super::super::edge::RequestId;
+use super::super::error::refused_of;
+use super::limits::{
+    CALL_BYTES, FAILED_PARAMETERS_BYTES, FAILED_RESOURCES, PARAMETERS_BYTES, RESOURCES, TEXT_BYTES,
+};
+use super::operation::{Kind, Operation, event_source};
+use super::record::{Noted, Verdict};
+use super::redact::{self, HIDDEN};
+use super::resource;
+use super::source::Source;
+
+/// What is known of a call.
+pub(super) struct Call {
+    pub(super) subject: Subject,
+    pub(super) source: Source,
+    pub(super) principal: Option<Principal>,
+    /// The access key id that a caller named without proving to hold it.
+    pub(super) claimed_key: Option<String>,
+    /// None: the deployment's own.
+    pub(super) region: Option<String>,
+    pub(super) request_id: Option<RequestId>,
+    pub(super) time_ms: i64,
+    pub(super) checks: Vec<Noted>,
+    /// Encoded, with its secrets. None if it was not read or is too large.
+    pub(super) request: Option<Bytes>,
+    pub(super) response: Option<Bytes>,
+    pub(super) failure: Option<Failure>,
+}
+
+/// What was called.
+pub(super) enum Subject {
+    Operation(&'static Operation),
+    /// The caller failed authentication before its operation was known.
+    Unknown,
+    ConsoleLogin,
+    /// The trail's own report of events that it did not record.
+    NotRecorded(Value),
+}
+
+/// Why a call failed.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    code: String,
+    message: String,
+    is_denial: bool,
+    /// The message cannot quote a value that the record hides.
+    is_safe: bool,
+}
+
+/// A verdict as records spell it.
+pub(super) const fn verdict(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Allowed => "Allowed",
+        Verdict::Denied => "Denied",
+        Verdict::WouldDeny => "WouldDeny",
+    }
+}
+
+/// At most [`TEXT_BYTES`] of a text.
+pub(super) fn truncated(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES)]
+}
+
+/// `role/NAME` or `user/NAME`.
+pub(super) fn principal_name(principal: &Principal, scope: &Scope) -> String {
+    let arn = principal.arn(scope);
+    match session(&arn) {
+        Some((role, _)) => format!("role/{role}"),
+        None => format!("user/{}", user_name(principal, &arn)),
+    }
+}
+
+/// The name in the ARN of a user or a role.
+pub(super) fn last_segment(arn: &str) -> &str {
+    arn.rsplit('/').next().unwrap_or_default()
+}
+
+/// Whether a principal is one of Berth's own processes.
+pub(super) fn is_internal(principal: &Principal) -> bool {
+    matches!(principal.role, Role::Agent | Role::Proxy | Role::Peer)
+}
+
+fn user_name<'a>(principal: &'a Principal, arn: &'a str) -> &'a str {
+    if is_internal(principal) { &principal.access_key_id } else { last_segment(arn) }
+}
+
+/// The role and the session in the ARN of an assumed role.
+fn session(arn: &str) -> Option<(&str, &str)> {
+    arn.split_once(":assumed-role/")?.1.split_once('/')
+}
+
+fn decode(descriptor: &MessageDescriptor, message: Option<&Bytes>) -> Option<DynamicMessage> {
+    DynamicMessage::decode(descriptor.clone(), message?.clone()).ok()
+}
+
+// === impl Failure ===
+
+impl Failure {
+    pub(super) fn of(status: &Status) -> Self {
+        let refused = refused_of(status);
+        let is_denial = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
+        let is_safe = refused.name == "AccessDeniedException";
+        Self { code: refused.name, message: refused.message, is_denial, is_safe }
+    }
+
+    pub(super) fn cancelled() -> Self {
+        let message = "The client disconnected before the response. The request may have taken effect.";
+        Self {
+            code: "RequestCancelled".to_owned(),
+            message: message.to_owned(),
+            is_denial: false,
+            is_safe: true,
+        }
+    }
+
+    /// The original message is dropped: that of a wrong signature can quote the request's headers.
+    pub(super) fn unauthenticated(code: String) -> Self {
+        Self { code, message: "Failed authentication".to_owned(), is_denial: true, is_safe: true }
+    }
+}
+
+// === impl Call ===
+
+impl Call {
+    pub(super) fn new(operation: Option<&'static Operation>, source: Source) -> Self {
+        Self {
+            subject: operation.map_or(Subject::Unknown, Subject::Operation),
+            source,
+            principal: None,
+            claimed_key: None,
+            region: None,
+            request_id: None,
+            time_ms: 0,
+            checks: Vec::new(),
+            request: None,
+            response: None,
+            failure: None,
+        }
+    }
+
+    fn operation(&self) -> Option<&'static Operation> {
+        if let Subject::Operation(operation) = self.subject { Some(operation) } else { None }
+    }
+
+    fn has_check(&self, verdict: Verdict) -> bool {
+        self.checks.iter().any(|(_, check)| check.verdict == verdict)
+    }
+
+    /// Whether it failed for lack of credentials or permissions.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self.subject, Subject::NotRecorded(_))
+            || self
+                .failure
+                .as_ref()
+                .is_some_and(|failure| failure.is_denial || self.has_check(Verdict::Denied))
+    }
+
+    /// Whether it needs no permission to cause it, so that the rate limit applies.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.failure.is_some() && (self.is_denial() || !self.has_check(Verdict::Allowed))
+    }
+
+    /// Whether it can be an event, as far as that is known without decoding its request.
+    pub(super) fn may_be_event(&self) -> bool {
+        self.is_denial() || self.operation().is_none_or(|operation| operation.kind.may_be_event())
+    }
+
+    /// Its size in the queue.
+    pub(super) fn bytes(&self) -> usize {
+        let checks = self.checks.iter().map(|(_, check)| 100 + check.resource.len() + check.reason.len());
+        let messages = self.request.iter().chain(&self.response).map(Bytes::len);
+        let failure = self.failure.iter().map(|failure| failure.message.len());
+        CALL_BYTES + checks.chain(messages).chain(failure).sum::<usize>()
+    }
+
+    /// Its record, unless its request shows that it is no event.
+    pub(super) fn record(&self, scope: &Scope, event_id: &str) -> Option<Value> {
+        let operation = self.operation();
+        let request = operation.and_then(|operation| decode(&operation.input, self.request.as_ref()));
+        if !self.is_denial() && operation.zip(request.as_ref()).is_some_and(is_exempt) {
+            return None;
+        }
+        let response = operation.and_then(|operation| decode(&operation.output, self.response.as_ref()));
+        let (source, name, kind) = match &self.subject {
+            Subject::Operation(it) => (event_source(&it.package), it.name.as_str(), "AwsApiCall"),
+            Subject::Unknown => (event_source(""), "Authenticate", "AwsApiCall"),
+            Subject::ConsoleLogin => ("signin.amazonaws.com".to_owned(), "ConsoleLogin", "AwsConsoleSignIn"),
+            Subject::NotRecorded(_) => (event_source(""), "EventsNotRecorded", "AwsServiceEvent"),
+        };
+        let time = prost_types::Timestamp { seconds: self.time_ms.div_euclid(1_000), nanos: 0 };
+        let user_agent = self.source.user_agent.as_ref().and_then(|agent| agent.to_str().ok());
+        let mut record = json!({
+            "eventVersion": "1.08",
+            "userIdentity": self.identity(scope),
+            "eventTime": time.to_string(),
+            "eventSource": source,
+            "eventName": name,
+            "awsRegion": self.region.as_ref().unwrap_or(&scope.region),
+            "sourceIPAddress": self.source.address.map(|address| address.to_string()),
+            "userAgent": user_agent.map(truncated),
+            "requestParameters": null,
+            "responseElements": response.as_ref().map(|it| redact::bounded(redact::response(it), PARAMETERS_BYTES)),
+            "requestID": self.request_id.as_ref().map(RequestId::as_str),
+            "eventID": event_id,
+            "readOnly": operation.is_some_and(|operation| operation.kind.is_read_only()),
+            "resources": self.resources(request.as_ref(), response.as_ref()),
+            "eventType": kind,
+            "managementEvent": true,
+            "recipientAccountId": scope.account,
+            "eventCategory": "Management",
+        });
+        self.add_request(request.as_ref(), &mut record);
+        self.add_details(&mut record);
+        Some(record)
+    }
+
+    /// The parameters, and the error, whose message may quote them.
+    fn add_request(&self, request: Option<&DynamicMessage>, record: &mut Value) {
+        let redacted = request.map(redact::request);
+        let may_quote_secret = redacted.as_ref().is_none_or(|redacted| redacted.hides);
+        if let Some(failure) = &self.failure {
+            let is_shown = failure.is_safe || !may_quote_secret;
+            record["errorCode"] = failure.code.as_str().into();
+            record["errorMessage"] = if is_shown { truncated(&failure.message) } else { HIDDEN }.into();
+        }
+        let bytes = if self.failure.is_some() { FAILED_PARAMETERS_BYTES } else { PARAMETERS_BYTES };
+        match redacted {
+            Some(redacted) => record["requestParameters"] = redact::bounded(redacted.parameters, bytes),
+            None if self.operation().is_some() && !self.is_denial() => {
+                record["requestParameters"] = json!({ "omitted": true });
+            }
+            None => {}
+        }
+    }
+
+    fn add_details(&self, record: &mut Value) {
+        match &self.subject {
+            Subject::ConsoleLogin => {
+                let result = if self.failure.is_some() { "Failure" } else { "Success" };
+                record["responseElements"] = json!({ "ConsoleLogin": result });
+            }
+            Subject::NotRecorded(details) => record["serviceEventDetails"] = details.clone(),
+            Subject::Operation(_) | Subject::Unknown => {}
+        }
+        if self.source.is_console {
+            record["sessionCredentialFromConsole"] = "true".into();
+        }
+        if let Some(role) = self.checks.iter().find_map(|(role, _)| role.as_deref()) {
+            record["additionalEventData"]["role"] = last_segment(role).into();
+        }
+        let checks = self.checks.iter().map(|(_, check)| check);
+        let not_allowed = checks.filter(|check| check.verdict != Verdict::Allowed).take(FAILED_RESOURCES);
+        let not_allowed: Vec<Value> = not_allowed
+            .map(|check| {
+                let (resource, verdict) = (truncated(&check.resource), verdict(check.verdict));
+                json!({ "action": check.action, "resource": resource, "verdict": verdict })
+            })
+            .collect();
+        if !not_allowed.is_empty() {
+            record["additionalEventData"]["notAllowed"] = not_allowed.into();
+        }
+    }
+
+    fn identity(&self, scope: &Scope) -> Value {
+        let Some(principal) = &self.principal else {
+            return match (&self.subject, &self.claimed_key) {
+                (Subject::NotRecorded(_), _) => json!({ "type": "AWSService", "invokedBy": "berth" }),
+                (_, Some(key)) => json!({ "type": "Unknown", "accessKeyId": key }),
+                (_, None) => json!({ "type": "Unknown" }),
+            };
+        };
+        let arn = principal.arn(scope);
+        let mut identity = json!({ "arn": arn, "accountId": scope.account });
+        if let Some((role, session)) = session(&arn) {
+            identity["type"] = "AssumedRole".into();
+            identity["principalId"] = format!("{role}:{session}").into();
+            identity["sessionContext"] = json!({ "sessionIssuer": { "type": "Role", "userName": role } });
+        } else {
+            identity["type"] = if is_internal(principal) { "Host" } else { "IAMUser" }.into();
+            identity["principalId"] = user_name(principal, &arn).into();
+            identity["userName"] = user_name(principal, &arn).into();
+        }
+        // Tasks and federated sessions have their role's ARN here.
+        if !principal.access_key_id.starts_with("arn:") {
+            identity["accessKeyId"] = (*principal.access_key_id).into();
+        }
+        identity
+    }
+
+    fn resources(&self, request: Option<&DynamicMessage>, response: Option<&DynamicMessage>) -> Vec<Value> {
+        let checked = self.checks.iter().map(|(_, check)| check.resource.clone());
+        let returned = response.map(resource::returned).unwrap_or_default();
+        let all = returned.into_iter().chain(checked).chain(request.and_then(resource::access_key));
+        let is_one = |name: &String| {
+            name.starts_with("arn:") && !name.contains('*') || resource::is_access_key_id(name)
+        };
+        let most = if self.failure.is_some() { FAILED_RESOURCES } else { RESOURCES };
+        let mut names = Vec::new();
+        for name in all.filter(is_one) {
+            if names.len() < most && !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        names.iter().map(|name| resource::entry(truncated(name))).collect()
+    }
+}
+
+/// Whether a request neither decrypts nor changes anything, although its operation can.
+fn is_exempt((operation, request): (&Operation, &DynamicMessage)) -> bool {
+    match operation.kind {
+        Kind::ParameterRead => {
+            request.get_field_by_name("with_decryption").is_some_and(|value| value.as_bool() == Some(false))
+        }
+        Kind::ChangeWith(field) => !request.has_field_by_name(field),
+        Kind::Change | Kind::SecretRead | Kind::Read | Kind::Routine => false,
+    }
+}

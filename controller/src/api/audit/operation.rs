@@ -1,0 +1,214 @@
+//! Which operations are events. An operation that nothing here names is recorded as a change.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use berth_proto::DESCRIPTOR_SET;
+use prost_reflect::{
+    DescriptorPool, ExtensionDescriptor, FieldDescriptor, Kind as FieldKind, MessageDescriptor,
+    MethodDescriptor,
+};
+
+/// An operation of the schema.
+#[derive(Debug)]
+pub(super) struct Operation {
+    /// Such as `ecs`.
+    pub(super) package: String,
+    pub(super) name: String,
+    pub(super) input: MessageDescriptor,
+    pub(super) output: MessageDescriptor,
+    /// Whether its response is a stream.
+    pub(super) is_stream: bool,
+    pub(super) kind: Kind,
+}
+
+/// When a call is an event. A denied call always is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Always.
+    Change,
+    /// Always, as a read-only event.
+    SecretRead,
+    /// If it sets `with_decryption`.
+    ParameterRead,
+    /// If the request has this field.
+    ChangeWith(&'static str),
+    /// Never.
+    Read,
+    /// Never, and its request is not inspected: logs, metrics, and the traffic of agents, proxies and controllers.
+    Routine,
+}
+
+/// The verbs of reads, as AWS uses them.
+const READ_VERBS: [&str; 5] = ["BatchGet", "Describe", "Get", "List", "Simulate"];
+
+/// Operations whose name does not tell their kind.
+const EXCEPTIONS: &[(&str, &str, Kind)] = &[
+    ("admin", "ReadLogs", Kind::Read),
+    ("admin", "ReadUsage", Kind::Read),
+    ("admin", "SaveBackup", Kind::SecretRead),
+    ("admin", "WatchEvents", Kind::Read),
+    ("admin", "WhoAmI", Kind::Read),
+    ("agent", "OpenContainerLog", Kind::Routine),
+    ("agent", "ProtectTask", Kind::ChangeWith("protection_enabled")),
+    ("agent", "PushConduit", Kind::Routine),
+    ("agent", "PushLogs", Kind::Routine),
+    ("agent", "PutContainerLog", Kind::Routine),
+    ("agent", "Session", Kind::Routine),
+    ("cloudtrail", "LookupEvents", Kind::Read),
+    ("cloudwatch", "PutMetricData", Kind::Routine),
+    ("discovery", "DiscoverInstances", Kind::Read),
+    ("discovery", "DiscoverInstancesRevision", Kind::Read),
+    ("ecs", "DiscoverPollEndpoint", Kind::Read),
+    ("logs", "FilterLogEvents", Kind::Read),
+    ("logs", "PutLogEvents", Kind::Routine),
+    ("logs", "StartLiveTail", Kind::Read),
+    ("scheduler", "Explain", Kind::Read),
+    ("ssm", "GetParameter", Kind::ParameterRead),
+    ("ssm", "GetParameterHistory", Kind::ParameterRead),
+    ("ssm", "GetParameters", Kind::ParameterRead),
+    ("ssm", "GetParametersByPath", Kind::ParameterRead),
+    ("traffic", "KeepAccessLog", Kind::Routine),
+    ("traffic", "Session", Kind::Routine),
+];
+
+static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time"));
+static SECRET: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("secret"));
+static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
+    let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
+    let path =
+        |method: &MethodDescriptor| format!("/{}/{}", method.parent_service().full_name(), method.name());
+    methods.map(|method| (path(&method), Operation::of(&method))).collect()
+});
+
+/// The operation at a path, `/package.Service/Method`.
+pub(super) fn at(path: &str) -> Option<&'static Operation> {
+    OPERATIONS.get(path)
+}
+
+/// All operations.
+pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
+    OPERATIONS.values()
+}
+
+/// The `eventSource` of a package such as `ecs`.
+pub(crate) fn event_source(package: &str) -> String {
+    let service = match package {
+        "autoscaling" => "application-autoscaling",
+        "cloudwatch" => "monitoring",
+        "discovery" => "servicediscovery",
+        "elb" => "elasticloadbalancing",
+        "acm" | "cloudtrail" | "codedeploy" | "ec2" | "ecr" | "ecs" | "iam" | "logs" | "secretsmanager"
+        | "ssm" | "sts" => package,
+        _ => return "berth".to_owned(),
+    };
+    format!("{service}.amazonaws.com")
+}
+
+/// One of the schema's options.
+pub(super) fn option(name: &str) -> ExtensionDescriptor {
+    POOL.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares its options")
+}
+
+/// Whether the schema marks a field as secret.
+pub(super) fn is_secret(field: &FieldDescriptor) -> bool {
+    field.options().get_extension(&SECRET).as_bool() == Some(true)
+}
+
+fn has_secret(message: &MessageDescriptor, visited: &mut Vec<MessageDescriptor>) -> bool {
+    if visited.contains(message) {
+        return false;
+    }
+    visited.push(message.clone());
+    message.fields().any(|field| {
+        is_secret(&field) || matches!(field.kind(), FieldKind::Message(inner) if has_secret(&inner, visited))
+    })
+}
+
+// === impl Operation ===
+
+impl Operation {
+    fn of(method: &MethodDescriptor) -> Self {
+        let package = method.parent_service().package_name().split('.').nth(1).unwrap_or_default().to_owned();
+        let name = method.name().to_owned();
+        let listed = EXCEPTIONS.iter().find(|(of, listed, _)| *of == package && *listed == name);
+        let has_verb =
+            |verb| name.strip_prefix(verb).is_some_and(|noun| noun.starts_with(char::is_uppercase));
+        let kind = match listed {
+            Some((_, _, kind)) => *kind,
+            None if package == "peer" => Kind::Routine,
+            None if !READ_VERBS.into_iter().any(has_verb) => Kind::Change,
+            None if has_secret(&method.output(), &mut Vec::new()) => Kind::SecretRead,
+            None => Kind::Read,
+        };
+        let (input, output) = (method.input(), method.output());
+        Self { package, name, input, output, is_stream: method.is_server_streaming(), kind }
+    }
+
+    /// Whether its events belong to the deployment's own region, whichever region the call names.
+    pub(super) fn is_global(&self) -> bool {
+        self.package == "iam"
+    }
+}
+
+// === impl Kind ===
+
+impl Kind {
+    /// Whether a call that was not denied can be an event.
+    pub(super) const fn may_be_event(self) -> bool {
+        !matches!(self, Self::Read | Self::Routine)
+    }
+
+    pub(super) const fn is_read_only(self) -> bool {
+        matches!(self, Self::Read | Self::SecretRead | Self::ParameterRead)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn find(package: &str, name: &str) -> &'static Operation {
+        all().find(|operation| operation.package == package && operation.name == name).expect(name)
+    }
+
+    #[test]
+    fn the_kind_follows_from_the_name_and_the_response() {
+        let rows = [
+            ("ecs", "RunTask", Kind::Change),
+            ("scheduler", "Rebalance", Kind::Change),
+            ("admin", "OpenConduit", Kind::Change),
+            ("sts", "AssumeRole", Kind::Change),
+            ("sts", "GetSessionToken", Kind::SecretRead),
+            ("ecr", "GetAuthorizationToken", Kind::SecretRead),
+            ("secretsmanager", "GetSecretValue", Kind::SecretRead),
+            ("secretsmanager", "BatchGetSecretValue", Kind::SecretRead),
+            ("agent", "GetContainerSecrets", Kind::SecretRead),
+            ("agent", "GetTaskCredentials", Kind::SecretRead),
+            ("agent", "GetTaskTags", Kind::Read),
+            ("ecs", "DescribeTasks", Kind::Read),
+            ("peer", "Propose", Kind::Routine),
+        ];
+        for (package, name, kind) in rows {
+            assert_eq!(find(package, name).kind, kind, "{name}");
+        }
+    }
+
+    #[test]
+    fn no_exception_hides_a_secret_read() {
+        for (package, name, kind) in EXCEPTIONS {
+            let operation = find(package, name);
+            let field = match kind {
+                Kind::ParameterRead => "with_decryption",
+                Kind::ChangeWith(field) => field,
+                Kind::Read => {
+                    assert!(!has_secret(&operation.output, &mut Vec::new()), "{name}");
+                    continue;
+                }
+                _ => continue,
+            };
+            assert!(operation.input.get_field_by_name(field).is_some(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Requests and responses as JSON without secrets.
+//!
+//! Text is hidden unless its field is known to hold a name, an id or a setting, so a field that is added later is hidden
+//! too. Numbers, booleans, enums, times and the keys of maps are shown.
+
+use std::sync::LazyLock;
+
+use prost_reflect::{
+    DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, ReflectMessage as _, Value as Field,
+};
+use serde_json::{Map, Value};
+
+use super::operation::{is_secret, option};
+
+/// What CloudTrail writes in place of a value.
+pub(super) const HIDDEN: &str = "HIDDEN_DUE_TO_SECURITY_REASONS";
+
+/// The last words of fields that identify something.
+const IDENTIFIERS: [&str; 6] = ["arn", "arns", "id", "ids", "name", "names"];
+/// Identifiers that some use as a password.
+const CONFIDENTIAL: [&str; 1] = ["external_id"];
+
+/// Other text fields that are shown.
+const SHOWN: &str = "\
+    action assume_role_policy_document availability_zone cap_add cap_drop capacity_provider capacity_providers cidr cidr_ip \
+    cidr_ipv6 client_request_token client_token cluster clusters comparison_operator container container_instance \
+    container_instances container_path cpu credentials_parameter family gateway group host host_path idempotency_token \
+    image instances ip_protocol key log_group log_group_identifier memory namespace path permissions_boundary \
+    platform_version policy policy_document policy_type primary_task_set protocol reason resource_policy resource_type \
+    resources role scalable_dimension scheme secret_id_list security_group security_groups service service_namespace \
+    services source_identity source_path source_volume started_by state_value statistic status subnets tag_keys target \
+    target_type task task_definition task_definitions task_set tasks type user value_from version_stage version_stages";
+
+/// How deep identifiers are taken from a response: its own, and those of the objects that it returns.
+const RESPONSE_DEPTH: usize = 2;
+/// A top-level value of at most this length survives [`bounded`].
+const SHORT_BYTES: usize = 256;
+
+static BARE_LIST: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("bare_list"));
+static AWS_NAME: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("aws_name"));
+
+/// A request without its secrets.
+pub(super) struct Redacted {
+    pub(super) parameters: Value,
+    /// Whether any value was hidden.
+    pub(super) hides: bool,
+}
+
+/// `requestParameters`.
+pub(super) fn request(message: &DynamicMessage) -> Redacted {
+    let mut hides = false;
+    Redacted { parameters: object(message, &mut hides), hides }
+}
+
+/// `responseElements`: the ARNs and ids of what was created, changed or read.
+pub(super) fn response(message: &DynamicMessage) -> Value {
+    identifiers(message, RESPONSE_DEPTH).unwrap_or_default()
+}
+
+/// `value`, or only its short top-level values if it is longer than `bytes` as JSON.
+pub(super) fn bounded(value: Value, bytes: usize) -> Value {
+    if value.to_string().len() <= bytes {
+        return value;
+    }
+    let mut short = if let Value::Object(members) = value { members } else { Map::new() };
+    short.retain(|_, value| value.to_string().len() <= SHORT_BYTES);
+    short.insert("omitted".to_owned(), true.into());
+    short.into()
+}
+
+/// The name of a field in a record. CloudTrail starts it with a small letter in every service.
+fn member(field: &FieldDescriptor) -> String {
+    let name = field.json_name();
+    match name.split_at_checked(1) {
+        _ if name == "ARN" => "arn".to_owned(),
+        Some((first, rest)) => first.to_lowercase() + rest,
+        None => name.to_owned(),
+    }
+}
+
+fn last_word(field: &FieldDescriptor) -> &str {
+    field.name().rsplit('_').next().unwrap_or_default()
+}
+
+fn is_shown(field: &FieldDescriptor) -> bool {
+    let name = field.name();
+    (IDENTIFIERS.contains(&last_word(field)) && !CONFIDENTIAL.contains(&name))
+        || SHOWN.split_ascii_whitespace().any(|shown| shown == name)
+}
+
+fn object(message: &DynamicMessage, hides: &mut bool) -> Value {
+    let members = message.fields().map(|(field, value)| {
+        let value = if is_secret(&field) { hidden(hides) } else { redacted(&field, value, hides) };
+        (member(&field), value)
+    });
+    members.collect::<Map<_, _>>().into()
+}
+
+fn hidden(hides: &mut bool) -> Value {
+    *hides = true;
+    HIDDEN.into()
+}
+
+fn redacted(field: &FieldDescriptor, value: &Field, hides: &mut bool) -> Value {
+    if let Some(program) = program(field, value) {
+        *hides = true;
+        return program;
+    }
+    match value {
+        Field::Bool(value) => (*value).into(),
+        Field::I32(value) => (*value).into(),
+        Field::I64(value) => (*value).into(),
+        Field::U32(value) => (*value).into(),
+        Field::U64(value) => (*value).into(),
+        Field::F32(value) => (*value).into(),
+        Field::F64(value) => (*value).into(),
+        Field::EnumNumber(number) => spelling(field, *number),
+        Field::String(text) if text.is_empty() || is_shown(field) => text.as_str().into(),
+        Field::String(_) | Field::Bytes(_) => hidden(hides),
+        Field::List(items) => items.iter().map(|item| redacted(field, item, hides)).collect(),
+        Field::Map(entries) => {
+            let keys = entries.keys().filter_map(|key| key.as_str());
+            keys.map(|key| (key.to_owned(), hidden(hides))).collect::<Map<_, _>>().into()
+        }
+        Field::Message(inner) => {
+            let descriptor = inner.descriptor();
+            if descriptor.full_name() == "google.protobuf.Timestamp" {
+                let time = inner.transcode_to::<prost_types::Timestamp>();
+                return time.map_or(Value::Null, |time| time.seconds.into());
+            }
+            // Free-form documents.
+            if descriptor.package_name() == "google.protobuf" {
+                return hidden(hides);
+            }
+            if descriptor.options().get_extension(&BARE_LIST).as_bool() != Some(true) {
+                return object(inner, hides);
+            }
+            let items = inner.fields().next();
+            items.map_or_else(|| Value::Array(Vec::new()), |(_, items)| redacted(field, items, hides))
+        }
+    }
+}
+
+/// The program of an exec. Its arguments can hold passwords.
+fn program(field: &FieldDescriptor, value: &Field) -> Option<Value> {
+    let (first, has_more) = match field.full_name() {
+        "berth.ecs.v1.ExecuteCommandRequest.command" => (value.as_str()?, false),
+        "berth.agent.v1.Command.arguments" => {
+            let (first, rest) = value.as_list()?.split_first()?;
+            (first.as_str()?, !rest.is_empty())
+        }
+        _ => return None,
+    };
+    let mut words = first.split_whitespace();
+    let is_path =
+        |word: &&str| word.chars().all(|char| char.is_ascii_alphanumeric() || "/._-".contains(char));
+    let Some(program) = words.next().filter(is_path) else { return Some(HIDDEN.into()) };
+    let has_more = has_more || words.next().is_some();
+    Some(if has_more { format!("{program} {HIDDEN}").into() } else { program.into() })
+}
+
+fn spelling(field: &FieldDescriptor, number: i32) -> Value {
+    let Kind::Enum(kind) = field.kind() else { return number.into() };
+    let Some(value) = kind.get_value(number) else { return number.into() };
+    let options = value.options();
+    let name = options.get_extension(&AWS_NAME);
+    name.as_str().filter(|name| !name.is_empty()).unwrap_or_else(|| value.name()).into()
+}
+
+fn identifiers(message: &DynamicMessage, depth: usize) -> Option<Value> {
+    let fields = message.fields().filter(|(field, _)| !is_secret(field));
+    let members =
+        fields.filter_map(|(field, value)| Some((member(&field), identifier(&field, value, depth)?)));
+    Some(members.collect::<Map<_, _>>()).filter(|members| !members.is_empty()).map(Value::Object)
+}
+
+fn identifier(field: &FieldDescriptor, value: &Field, depth: usize) -> Option<Value> {
+    match value {
+        Field::String(text) if matches!(last_word(field), "arn" | "id") && is_shown(field) => {
+            Some(text.as_str().into())
+        }
+        Field::Message(inner) if depth > 1 => identifiers(inner, depth - 1),
+        Field::List(items) => {
+            let items: Vec<_> = items.iter().filter_map(|item| identifier(field, item, depth)).collect();
+            (!items.is_empty()).then(|| items.into())
+        }
+        _ => None,
+    }
+}

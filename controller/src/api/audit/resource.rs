@@ -1,0 +1,138 @@
+//! The resources of an event, and resources as policies name them.
+
+use prost_reflect::{DynamicMessage, ReflectMessage as _, Value as Field};
+use serde_json::{Value, json};
+
+/// Resource types whose last segment Berth generates, so that the next call names another.
+const GENERATED: [&str; 5] =
+    ["task/", "container-instance/", "service-deployment/", "service-revision/", "task-set/"];
+
+/// The resources that a response is about: its own ARNs, and the ARN of each object that it returns.
+pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
+    let mut found = Vec::new();
+    for (field, value) in response.fields().filter(|(field, _)| field.name() != "failures") {
+        for value in value.as_list().unwrap_or_else(|| std::slice::from_ref(value)) {
+            match value {
+                Field::String(arn) if field.name().ends_with("arn") => found.push(arn.clone()),
+                Field::Message(object) => found.extend(own_identifier(object)),
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+/// The access key that a request is about. Keys have no ARN.
+pub(super) fn access_key(request: &DynamicMessage) -> Option<String> {
+    let id = request.get_field_by_name("access_key_id")?;
+    id.as_str().filter(|id| is_access_key_id(id)).map(str::to_owned)
+}
+
+/// Whether a text looks like an access key id, and so is not a secret that was pasted into the wrong field.
+pub(super) fn is_access_key_id(text: &str) -> bool {
+    (16..=32).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}
+
+/// An entry of a record's `resources`.
+pub(super) fn entry(resource: &str) -> Value {
+    json!({ "type": resource_type(resource), "ARN": resource })
+}
+
+/// The `Resource` of a policy statement that allows this resource, and its successors if its id is generated.
+pub(super) fn pattern(resource: &str) -> String {
+    if resource == "*" {
+        return resource.to_owned();
+    }
+    let stem = match split(resource) {
+        Some(("ecs", part)) if part.starts_with("task-definition/") && part.contains(':') => {
+            resource.rfind(':')
+        }
+        Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
+        Some(("logs", _)) => resource.find(":log-stream:").map(|at| at + ":log-stream".len()),
+        _ => None,
+    };
+    let mut pattern = String::new();
+    // A caller that names `*` must not widen the policy that is suggested for it.
+    for char in stem.map_or(resource, |last| &resource[..=last]).chars() {
+        match char {
+            '*' | '?' | '$' => pattern.extend(['$', '{', char, '}']),
+            _ => pattern.push(char),
+        }
+    }
+    pattern.extend(stem.map(|_| '*'));
+    pattern
+}
+
+/// The service and the resource part of an ARN.
+fn split(arn: &str) -> Option<(&str, &str)> {
+    let mut parts = arn.strip_prefix("arn:")?.splitn(5, ':');
+    Some((parts.nth(1)?, parts.nth(2)?))
+}
+
+/// `arn`, `task_arn` in a `Task`, or `access_key_id`.
+fn own_identifier(object: &DynamicMessage) -> Option<String> {
+    let descriptor = object.descriptor();
+    let is_own = |name: &str| {
+        let stem = name.strip_suffix("_arn").map(|stem| stem.replace('_', ""));
+        matches!(name, "arn" | "access_key_id")
+            || stem.is_some_and(|stem| stem.eq_ignore_ascii_case(descriptor.name()))
+    };
+    object.fields().find(|(field, _)| is_own(field.name()))?.1.as_str().map(str::to_owned)
+}
+
+/// As CloudFormation names it, such as `AWS::ECS::TaskDefinition`.
+fn resource_type(resource: &str) -> String {
+    let Some((service, part)) = split(resource) else { return "AWS::IAM::AccessKey".to_owned() };
+    let service = match service {
+        "acm" => "CertificateManager".to_owned(),
+        "cloudwatch" => "CloudWatch".to_owned(),
+        "codedeploy" => "CodeDeploy".to_owned(),
+        "elasticloadbalancing" => "ElasticLoadBalancingV2".to_owned(),
+        "secretsmanager" => "SecretsManager".to_owned(),
+        "servicediscovery" => "ServiceDiscovery".to_owned(),
+        short if short.len() <= 3 => short.to_uppercase(),
+        other => capitalised(other),
+    };
+    let kind = match part.split(['/', ':']).next().unwrap_or_default() {
+        "loadbalancer" => "load-balancer",
+        "targetgroup" => "target-group",
+        "deploymentgroup" => "deployment-group",
+        other => other,
+    };
+    format!("AWS::{service}::{}", capitalised(kind))
+}
+
+fn capitalised(words: &str) -> String {
+    let word = |word: &str| word.split_at_checked(1).map(|(first, rest)| first.to_uppercase() + rest);
+    words.split('-').filter_map(word).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_generated_ids_become_wildcards() {
+        let rows = [
+            ("ecs:r:1:task/prod/0123", "ecs:r:1:task/prod/*"),
+            ("ecs:r:1:task-definition/web:7", "ecs:r:1:task-definition/web:*"),
+            ("ecs:r:1:task-definition/web", "ecs:r:1:task-definition/web"),
+            ("ecs:r:1:service/prod/web", "ecs:r:1:service/prod/web"),
+            ("logs:r:1:log-group:/app:log-stream:web/1", "logs:r:1:log-group:/app:log-stream:*"),
+            ("ecs:r:1:task/*/0123", "ecs:r:1:task/${*}/*"),
+            ("ssm:r:1:parameter/*?${x}", "ssm:r:1:parameter/${*}${?}${$}{x}"),
+        ];
+        for (resource, expected) in rows {
+            assert_eq!(pattern(&format!("arn:aws:{resource}")), format!("arn:aws:{expected}"));
+        }
+        assert_eq!(pattern("*"), "*");
+    }
+
+    #[test]
+    fn types_are_named_as_cloudformation_does() {
+        assert_eq!(resource_type("arn:aws:ecs:r:1:task-definition/web:7"), "AWS::ECS::TaskDefinition");
+        assert_eq!(resource_type("arn:aws:secretsmanager:r:1:secret:db-a"), "AWS::SecretsManager::Secret");
+        assert_eq!(resource_type("arn:aws:logs:r:1:log-group:/app"), "AWS::Logs::LogGroup");
+    }
+}

@@ -1,0 +1,59 @@
+//! Where a call comes from.
+//!
+//! The AWS endpoint and the console call the API in-process, within the task that serves their client. [`remember`] makes
+//! that client known to everything in the task.
+
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use http::{Extensions, HeaderMap, HeaderValue, header};
+use tonic::service::Routes;
+use tonic::transport::server::TcpConnectInfo;
+
+/// The client of a call.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Source {
+    /// The peer of the connection. `X-Forwarded-For` is not trusted.
+    pub(super) address: Option<IpAddr>,
+    pub(super) user_agent: Option<HeaderValue>,
+    pub(super) is_console: bool,
+}
+
+tokio::task_local! {
+    static CLIENT: Source;
+}
+
+/// Adds the layer that remembers the client of each request to `routes`.
+pub(crate) fn remember(routes: Routes) -> Routes {
+    Routes::from(routes.into_axum_router().layer(from_fn(scope)))
+}
+
+/// The peer of a connection.
+pub(super) fn address(connection: &TcpConnectInfo) -> Option<IpAddr> {
+    connection.remote_addr().map(|peer| peer.ip().to_canonical())
+}
+
+async fn scope(request: Request, next: Next) -> Response {
+    let is_console = request.uri().path().starts_with("/console/");
+    let source = Source { is_console, ..Source::of(request.extensions(), request.headers()) };
+    CLIENT.scope(source, next.run(request)).await
+}
+
+// === impl Source ===
+
+impl Source {
+    /// The client that the current task serves.
+    pub(super) fn current() -> Option<Self> {
+        CLIENT.try_with(Self::clone).ok()
+    }
+
+    /// The same, or else the client of this request.
+    pub(super) fn of(extensions: &Extensions, headers: &HeaderMap) -> Self {
+        Self::current().unwrap_or_else(|| {
+            let user_agent = headers.get(header::USER_AGENT).cloned();
+            Self { address: extensions.get().and_then(address), user_agent, is_console: false }
+        })
+    }
+}

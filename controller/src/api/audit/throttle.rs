@@ -1,0 +1,86 @@
+//! The rate limit on rejected calls, which anybody can cause: a flood of them must not push other events off the disk.
+
+use std::collections::{BTreeMap, HashMap};
+
+use berth_process::bucket::{Bucket, Rate};
+
+use super::limits::{SOURCES, SUMMARY_SOURCES};
+
+/// One limit for each source, and one for all together.
+pub(super) struct Throttle {
+    rates: (Rate, Rate),
+    sources: HashMap<String, Bucket>,
+    total: Bucket,
+    suppressed: Suppressed,
+}
+
+/// The calls that were over the limit.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Suppressed {
+    pub(super) count: u64,
+    /// The counts of the first few sources.
+    pub(super) sources: BTreeMap<String, u64>,
+}
+
+// === impl Throttle ===
+
+impl Throttle {
+    /// The rates are those of one source and of all.
+    pub(super) fn new(rates: (Rate, Rate)) -> Self {
+        Self {
+            rates,
+            sources: HashMap::new(),
+            total: Bucket::full(rates.1),
+            suppressed: Suppressed::default(),
+        }
+    }
+
+    /// Whether a call of this source is recorded. Otherwise it is counted.
+    pub(super) fn admits(&mut self, source: &str) -> bool {
+        let (each, all) = self.rates;
+        if self.sources.len() < SOURCES && !self.sources.contains_key(source) {
+            self.sources.insert(source.to_owned(), Bucket::full(each));
+        }
+        if self.sources.get_mut(source).is_none_or(|bucket| bucket.take(each)) && self.total.take(all) {
+            return true;
+        }
+        let Suppressed { count, sources } = &mut self.suppressed;
+        *count += 1;
+        if sources.len() < SUMMARY_SOURCES || sources.contains_key(source) {
+            *sources.entry(source.to_owned()).or_default() += 1;
+        }
+        false
+    }
+
+    /// What was counted since the last time. Forgets the sources that have been quiet.
+    pub(super) fn take_suppressed(&mut self) -> Suppressed {
+        let each = self.rates.0;
+        self.sources.retain(|_, bucket| !bucket.is_full(each));
+        std::mem::take(&mut self.suppressed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::limits::STRANGER_RATES;
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_one_address_does_not_hide_another() {
+        let mut throttle = Throttle::new(STRANGER_RATES);
+        assert_eq!((0..10_000).filter(|_| throttle.admits("a")).count(), 20);
+        assert!(throttle.admits("b"));
+        let expected = Suppressed { count: 9_980, sources: [("a".to_owned(), 9_980)].into() };
+        assert_eq!(throttle.take_suppressed(), expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_many_addresses_is_bounded() {
+        let mut throttle = Throttle::new(STRANGER_RATES);
+        assert_eq!((0..3 * SOURCES).filter(|source| throttle.admits(&source.to_string())).count(), 200);
+        assert_eq!((throttle.sources.len(), throttle.suppressed.sources.len()), (SOURCES, SUMMARY_SOURCES));
+        tokio::time::advance(std::time::Duration::from_secs(3_600)).await;
+        throttle.take_suppressed();
+        assert!(throttle.sources.is_empty() && throttle.admits("a"));
+    }
+}

@@ -1,0 +1,80 @@
+//! Request members that AWS has and the schema lacks. `members.txt` says of each whether it is rejected or ignored.
+
+use std::collections::BTreeMap;
+
+use prost_reflect::DescriptorPool;
+use serde_json::Value;
+
+const TABLE: &str = include_str!("members.txt");
+
+/// A member that AWS has and Berth does not implement.
+#[derive(Clone, Debug)]
+pub(super) struct Absent {
+    pub(super) name: &'static str,
+    /// The values that mean what Berth does anyway. None: any value is accepted, and has no effect.
+    defaults: Option<Vec<&'static str>>,
+}
+
+/// The absent members of each request message, by its full name. Operations that share a message share its members.
+pub(super) fn by_message(pool: &DescriptorPool) -> BTreeMap<String, Vec<Absent>> {
+    let rows: Vec<_> = TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(row).collect();
+    let mut absent = BTreeMap::<String, Vec<Absent>>::new();
+    for service in pool.services() {
+        let package = service.package_name().split('.').nth(1);
+        for (_, operations, member) in rows.iter().filter(|(listed, ..)| Some(*listed) == package) {
+            for method in service.methods().filter(|method| operations.contains(&method.name())) {
+                absent.entry(method.input().full_name().to_owned()).or_default().push(member.clone());
+            }
+        }
+    }
+    absent
+}
+
+/// The package, the operations and the member of a line of the table.
+fn row(line: &'static str) -> Option<(&'static str, Vec<&'static str>, Absent)> {
+    let mut words = line.split_ascii_whitespace();
+    let (package, operations) = (words.next()?, words.next()?.split(',').collect());
+    let (name, treatment) = (words.next()?, words.next()?);
+    Some((package, operations, Absent { name, defaults: (treatment == "rejected").then(|| words.collect()) }))
+}
+
+// === impl Absent ===
+
+impl Absent {
+    /// Whether a value asks for nothing that Berth lacks: everything in it is empty, false or a default.
+    pub(super) fn accepts(&self, value: &Value) -> bool {
+        let Some(defaults) = &self.defaults else { return true };
+        match value {
+            Value::Null => true,
+            Value::Bool(is_set) => !is_set,
+            Value::Number(number) => defaults.contains(&number.to_string().as_str()),
+            // A form has only text.
+            Value::String(text) => text.is_empty() || text == "false" || defaults.contains(&text.as_str()),
+            Value::Array(items) => items.iter().all(|item| self.accepts(item)),
+            Value::Object(members) => members.values().all(|member| self.accepts(member)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn empty_values_and_defaults_are_accepted() {
+        let (.., member) = row("elb ModifyListener MutualAuthentication rejected off").unwrap();
+        for value in [
+            json!({}),
+            json!([]),
+            json!(""),
+            json!({ "Mode": "off", "IgnoreClientCertificateExpiry": false }),
+        ] {
+            assert!(member.accepts(&value), "{value}");
+        }
+        for value in [json!({ "Mode": "verify" }), json!([{ "Mode": "off" }, true]), json!(1)] {
+            assert!(!member.accepts(&value), "{value}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! CloudTrail's LookupEvents on the audit trail: the handler.
+
+use std::time::Duration;
+
+use berth_model::logs::Position;
+use berth_proto::cloudtrail::v1 as pb;
+use berth_proto::cloudtrail::v1::trails_server::Trails;
+use berth_proto::peer::v1 as peer;
+use tokio::time::Instant;
+use tonic::{Request, Response};
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+use crate::region::Chosen;
+use crate::store::audit::{EVENTS, event_stream};
+
+pub(super) mod definition;
+mod query;
+
+use query::Query;
+
+/// After this time, a lookup returns what it has found and a token.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+/// Events read at a time when a filter will discard some.
+const CANDIDATES: u32 = 200;
+
+impl Trails for Handlers {
+    async fn lookup_events(
+        &self,
+        request: Request<pb::LookupEventsRequest>,
+    ) -> Answer<pb::LookupEventsResponse> {
+        let parts = &self.shared().parts;
+        let region = Chosen::of(request.extensions()).map(ToString::to_string);
+        let region = region.unwrap_or_else(|| parts.consensus.view().scope().region.clone());
+        let request = request.into_inner();
+        let query = Query::parse(&request).map_err(Error::from)?;
+        let mut page = pb::LookupEventsResponse::default();
+        // Berth has no Insights events.
+        let Some(archive) = parts.audit.archive().filter(|_| request.event_category.is_none()) else {
+            return Ok(Response::new(page));
+        };
+        if request.next_token.is_none() {
+            parts.audit.flush().await;
+        }
+        let mut read = peer::ReadLogEventsRequest {
+            group_id: EVENTS,
+            streams: vec![event_stream(&region, true)],
+            from: query.from.map(Position::to_message),
+            until: query.until.map(Position::to_message),
+            descending: true,
+            limit: if request.lookup_attributes.is_empty() { query.size as u32 } else { CANDIDATES },
+            filter_pattern: query.pattern(),
+            ..Default::default()
+        };
+        if !request.denied_only() {
+            read.streams.push(event_stream(&region, false));
+        }
+        let deadline = Instant::now() + SEARCH_TIME;
+        let rest = loop {
+            let found = archive.read(read.clone()).await.map_err(Error::from)?;
+            let mut rest = found.reached.filter(|_| found.is_partial);
+            let mut last = None;
+            for stored in found.events.into_iter().filter_map(|found| found.event) {
+                let key = stored.key;
+                let Some(event) = query.matching(stored) else { continue };
+                if page.events.len() == query.size {
+                    rest = last;
+                    break;
+                }
+                page.events.push(event);
+                last = key;
+            }
+            if rest.is_none() || page.events.len() == query.size || Instant::now() >= deadline {
+                break rest;
+            }
+            read.until = rest;
+        };
+        page.next_token = rest.map(|key| Position::from_message(&key).to_text());
+        Ok(Response::new(page))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::api::audit::operation::event_source;
+
+    #[test]
+    fn every_aws_service_has_its_event_source() {
+        for service in crate::services::ALL {
+            let expected = service.aws.as_ref().map(|aws| format!("{}.amazonaws.com", aws.signing_name));
+            let package = service.package.split('.').nth(1).unwrap();
+            assert_eq!(event_source(package), expected.as_deref().unwrap_or("berth"));
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Starting the audit trail, and stopping it after the last call has ended.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+
+use berth_model::core::arn::Scope;
+use berth_process::entropy::Entropy;
+use berth_process::identity::ClusterIdentity;
+use berth_process::shutdown::{OnError, Shutdown};
+use futures::future::join3;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::api::audit::Trail;
+use crate::raft::Consensus;
+use crate::store::audit::sweep;
+use crate::store::logs::{Disk, Kind, LogArchive, OpenError, Quorum, fill};
+
+/// The running audit trail.
+pub(super) struct Audit {
+    pub(super) trail: Trail,
+    /// None in a simulation, which records nothing.
+    pub(super) disk: Option<Disk>,
+    /// The trail outlives the shutdown signal, so that it records the calls that are still running.
+    _stop: DropGuard,
+}
+
+// === impl Audit ===
+
+impl Audit {
+    /// Opens the trail below `directory`, with at most `mib` on disk.
+    pub(super) fn start(
+        (directory, mib): (Option<&Path>, u64),
+        identity: &ClusterIdentity,
+        consensus: &Consensus,
+        entropy: &Entropy,
+        shutdown: &Shutdown,
+    ) -> Result<Self, OpenError> {
+        let (stop, clock) = (CancellationToken::new(), consensus.clock().clone());
+        let scope = Scope {
+            partition: identity.partition.clone(),
+            region: identity.region.clone(),
+            account: identity.account.clone(),
+        };
+        let Some(directory) = directory else {
+            let trail = Trail::new(None, scope, clock, entropy.clone());
+            return Ok(Self { trail, disk: None, _stop: stop.drop_guard() });
+        };
+        let (disk, writer) = Disk::open_as(Kind::Audit, directory, mib.saturating_mul(1 << 20))?;
+        shutdown.spawn("audit archive", OnError::Shutdown, writer.run(stop.clone(), entropy.clone()));
+        let quorum = Quorum::new(consensus.clone(), Some(disk.clone()), shutdown.child()).of(Kind::Audit);
+        let archive: Arc<dyn LogArchive> = Arc::new(quorum.clone());
+        let trail = Trail::new(Some(archive), scope, clock.clone(), entropy.clone());
+        let copies = fill(disk.clone(), quorum, entropy.clone());
+        let jobs = Box::pin(join3(trail.clone().run(), copies, sweep(disk.clone(), clock)));
+        let token = stop.clone();
+        shutdown.spawn("audit trail", OnError::Shutdown, async move {
+            token.run_until_cancelled_owned(jobs).await;
+            Ok::<(), Infallible>(())
+        });
+        Ok(Self { trail, disk: Some(disk), _stop: stop.drop_guard() })
+    }
+
+    /// Stores the queued events, and stops.
+    pub(super) async fn stop(self) {
+        self.trail.flush().await;
+    }
+}

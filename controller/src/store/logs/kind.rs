@@ -1,0 +1,114 @@
+//! The two archives that a controller has, and how they differ.
+
+use berth_proto::peer::v1 as pb;
+use tonic::{Code, Request, Response, Status};
+
+use crate::budget::Space;
+use crate::raft::PeerClient;
+
+/// Which archive it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Container logs.
+    Logs,
+    /// The audit trail.
+    Audit,
+}
+
+// === impl Kind ===
+
+impl Kind {
+    /// Its directory below the data directory, and its name in log lines.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Logs => "logs",
+            Self::Audit => "audit",
+        }
+    }
+
+    /// The bytes of the disk that it leaves free.
+    pub(super) fn floor(self, space: Space) -> u64 {
+        match self {
+            Self::Logs => space.reserve() + space.audit_headroom(),
+            Self::Audit => space.reserve(),
+        }
+    }
+
+    /// What it may use now, if it uses `used` and is configured with `most`.
+    pub(super) fn allowance(self, space: Space, used: u64, most: u64) -> u64 {
+        match self {
+            Self::Logs => space.allowance(used, u64::MAX).saturating_sub(space.audit_headroom()).min(most),
+            Self::Audit => space.allowance(used, most.min(space.audit_share())),
+        }
+    }
+
+    /// Stores events on another controller. Returns false if its version has no such archive.
+    pub(super) async fn store(
+        self,
+        mut peer: PeerClient,
+        request: Request<pb::StoreLogsRequest>,
+    ) -> Result<bool, Status> {
+        match self {
+            Self::Logs => peer.store_logs(request).await.map(|_| true),
+            Self::Audit => if_supported(peer.store_audit(request).await).map(|stored| stored.is_some()),
+        }
+    }
+
+    /// Reads events from another controller. One without the archive has nothing, and does not count as complete.
+    pub(super) async fn read(
+        self,
+        mut peer: PeerClient,
+        request: pb::ReadLogEventsRequest,
+    ) -> Result<pb::ReadLogEventsResponse, Status> {
+        let nothing = || pb::ReadLogEventsResponse { mark: Some(Default::default()), ..Default::default() };
+        match self {
+            Self::Logs => peer.read_log_events(request).await.map(Response::into_inner),
+            Self::Audit => Ok(if_supported(peer.read_audit(request).await)?.unwrap_or_else(nothing)),
+        }
+    }
+
+    /// A page of another controller's disk. One without the archive has an empty disk.
+    pub(super) async fn page(
+        self,
+        mut peer: PeerClient,
+        request: pb::CopyLogsRequest,
+    ) -> Result<pb::CopyLogsResponse, Status> {
+        match self {
+            Self::Logs => peer.copy_logs(request).await.map(Response::into_inner),
+            Self::Audit => Ok(if_supported(peer.copy_audit(request).await)?.unwrap_or_default()),
+        }
+    }
+}
+
+fn if_supported<T>(response: Result<Response<T>, Status>) -> Result<Option<T>, Status> {
+    match response {
+        Ok(response) => Ok(Some(response.into_inner())),
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) => Err(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn container_logs_give_way_to_the_audit_trail() {
+        let (total, most) = (100 * GIB, u64::MAX);
+        let empty = Space { total, free: total };
+        // The logs take all that they may. Then the trail grows step by step, and the logs shrink.
+        let (mut logs, mut audit) = (Kind::Logs.allowance(empty, 0, most), 0);
+        for _ in 0..100 {
+            let space = |logs, audit| Space { total, free: total - logs - audit };
+            let allowed = Kind::Audit.allowance(space(logs, audit), audit, 2 * GIB);
+            assert!(allowed >= audit, "the trail never has to shrink");
+            audit = allowed;
+            logs = Kind::Logs.allowance(space(logs, audit), logs, most);
+            assert!(space(logs, audit).free >= empty.reserve());
+        }
+        assert_eq!(audit, 2 * GIB);
+        assert_eq!(Kind::Audit.allowance(empty, 0, most), 10 * GIB, "at most a tenth of the disk");
+    }
+}

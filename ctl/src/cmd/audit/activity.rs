@@ -1,0 +1,44 @@
+//! What users and roles have called, and what their policies would deny.
+
+use berth_proto::audit::v1::{AccessActivity, ListAccessActivityRequest, ListAccessActivityResponse};
+
+use super::printable;
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::table::{Keep, Table};
+use crate::time::age;
+
+/// The calls that succeeded only because their role is in audit mode: those of one role, or of all.
+#[allow(dead_code, reason = "for `berth iam enforce`")]
+pub(crate) async fn would_deny(
+    client: &Client,
+    role: Option<&str>,
+) -> Result<ListAccessActivityResponse, Failure> {
+    let principal = role.map(|role| format!("role/{role}")).unwrap_or_default();
+    let mut response =
+        client.call(ListAccessActivityRequest { principal, not_allowed_only: true, days: 0 }).await?;
+    response.activities.retain(|activity| activity.verdict == "WouldDeny");
+    Ok(response)
+}
+
+/// One line for each principal, action and resource.
+#[allow(dead_code, reason = "for `berth iam enforce`")]
+pub(crate) fn table(activities: &[AccessActivity], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("PRINCIPAL", Keep::Always),
+        ("ACTION", Keep::Always),
+        ("RESOURCE", Keep::Always),
+        ("LAST SEEN", Keep::IfRoom(1)),
+        ("REASON", Keep::Sentence(2)),
+    ]);
+    for activity in activities {
+        table.row([
+            printable(&activity.principal).into(),
+            printable(&activity.action).into(),
+            printable(&activity.resource).into(),
+            age(activity.last_seen.as_ref(), now_unix_ms).into(),
+            printable(&activity.reason).into(),
+        ]);
+    }
+    table
+}
