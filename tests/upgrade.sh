@@ -54,6 +54,11 @@ agent() {
     AGENT=$!
 }
 
+# `roles before|after`. Format 1 has no IAM.
+roles() {
+    [ "$COMMIT" = 4e39740 ] || "$(deploy/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
+}
+
 write() {
     local number
     for number in $(seq "$CLUSTERS"); do
@@ -77,6 +82,8 @@ berth task-definition register --file "$DIR/web.json" --quiet >/dev/null
 berth service create web --task-definition web --desired-count 6 --quiet >/dev/null
 await "the service runs" runs
 
+roles before
+
 # Earlier controllers may have raised the feature level too.
 RAISED=$(level_raises)
 write &
@@ -98,4 +105,5 @@ wait "$WRITER"
 await "the service runs" runs
 [ "$(berth cluster list --output name | grep -c '^c')" = $CLUSTERS ] || die "clusters are missing: $(berth cluster list --output name)"
 await "the controllers use what is new" level_was_raised
+roles after
 echo "$CLUSTERS calls while three controllers and an agent were replaced, none failed"

@@ -82,6 +82,12 @@ export async function denials(operation, requests) {
   return found;
 }
 
+/** Handles a denial of something that a page can do without. */
+export const unlessDenied = instead => refusal => {
+  if (refusal.name !== 'AccessDeniedException') throw refusal;
+  return instead;
+};
+
 /** All of a list that comes in pages. */
 export async function all(operation, body, member, most = 100) {
   const found = [];

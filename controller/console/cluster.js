@@ -1,6 +1,6 @@
 // What there is in a cluster, as several pages need it.
 
-import { all, call, described } from './api.js';
+import { all, call, described, unlessDenied } from './api.js';
 
 /** Stopped by somebody, or to make room: nothing that has to be looked at. */
 const ORDINARY = new Set(['UserInitiated', 'ServiceSchedulerInitiated', 'SpotInterruption', 'TerminationNotice']);
@@ -28,7 +28,7 @@ export async function tasks(cluster, filter, most = 10) {
   return tasks.sort((left, right) => (right.createdAt || 0) - (left.createdAt || 0));
 }
 
-export const load = cluster => call('admin.v1.Admin/DescribeLoad', { cluster });
+export const load = cluster => call('admin.v1.Admin/DescribeLoad', { cluster }).catch(unlessDenied({ isDenied: true }));
 
 export const serviceOf = task => task.group?.startsWith('service:') ? task.group.slice(8) : '';
 export const isFailure = task => {

@@ -1,7 +1,7 @@
 // The start: what is wrong now, before all else; then how the services are.
 
 import { html } from './view.js';
-import { call } from './api.js';
+import { call, unlessDenied } from './api.js';
 import { alike, clusters, exitCodes, faultsOf, instances, isFailure, rollout, serviceOf, services, tasks, trouble, whyStopped, zoneOf } from './cluster.js';
 import { Age, Loaded, OFTEN_MS, Status, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
@@ -18,7 +18,7 @@ async function look() {
   const [allServices, stopped, hosts, controllers, alarms] = await Promise.all([
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
-    each(instances),
+    each(cluster => instances(cluster).catch(unlessDenied([]))),
     orNone(call('admin.v1.Admin/ListControllers').then(answer => answer.controllers)),
     orNone(call('cloudwatch.v1.Alarms/DescribeAlarms', { StateValue: 'ALARM' }).then(answer => answer.MetricAlarms || [])),
   ]);

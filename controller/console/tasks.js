@@ -12,10 +12,18 @@ import { Table } from './table.js';
 
 const isTask = change => change.kind === 'task';
 
+/** A user who may not see the load of the cluster gets the tasks that it may describe, without usage. */
+async function runningIn(cluster) {
+  const { tasks: lines = [], isDenied } = await load(cluster);
+  if (!isDenied) return lines;
+  return (await tasks(cluster, {})).filter(task => task.lastStatus === 'RUNNING')
+    .map(task => ({ taskId: short(task.taskArn), service: serviceOf(task), containerInstanceId: short(task.containerInstanceArn) }));
+}
+
 /** Every running task is one short line of an answer, however many there are; the few others are asked for by themselves. */
 async function everything() {
   const found = (await clusters()).map(cluster => cluster.clusterName);
-  const running = found.map(async cluster => ((await load(cluster)).tasks || []).map(task => ({ ...task, cluster })));
+  const running = found.map(async cluster => (await runningIn(cluster)).map(task => ({ ...task, cluster })));
   const stopped = found.map(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3));
   const [lists, ended] = await Promise.all([Promise.all(running), Promise.all(stopped)]);
   return { running: lists.flat(), failed: ended.flat().filter(isFailure) };

@@ -139,7 +139,7 @@ described! { "berth.cloudtrail.v1", cloudtrail: LookupEventsRequest, LookupEvent
 operations! { audit, AuditClient:
     ListAccessActivityRequest => ListAccessActivityResponse by list_access_activity, safe;
 }
-described! { "berth.audit.v1", audit: ListAccessActivityRequest, ListAccessActivityResponse }
+described! { "berth.audit.v1", audit: AccessActivity, ListAccessActivityRequest, ListAccessActivityResponse }
 
 operations! { volume, VolumesClient:
     DescribeVolumesRequest => VolumesResponse by describe_volumes, safe;

@@ -5,11 +5,14 @@ use clap::Subcommand;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 
+pub(super) mod enforce;
 mod simulate;
 
 /// Test and manage permissions
 #[derive(Debug, Subcommand)]
 pub(crate) enum Iam {
+    /// List what the policies of roles would deny, and enforce them
+    Enforce(enforce::Enforce),
     /// Show whether a key, user or role may perform actions, and which statement decides
     Simulate(simulate::Simulate),
     /// Print a least-privilege policy for what a role has called
@@ -21,6 +24,7 @@ pub(crate) enum Iam {
 impl Iam {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
         match self {
+            Self::Enforce(enforce) => enforce.run(context).await,
             Self::Simulate(simulate) => simulate.run(context).await,
             Self::Suggest(suggest) => suggest.run(context).await,
         }

@@ -8,9 +8,11 @@ use crate::failure::{Exit, Failure};
 use crate::view;
 
 pub(crate) async fn run(context: &Context) -> Result<Exit, Failure> {
-    let caller = context.connect()?.client.call(WhoAmIRequest {}).await?;
+    let client = context.connect()?.client;
+    let caller = client.call(WhoAmIRequest {}).await?;
     let text = || details(&caller, context.now_unix_ms()).render(context.output.surface());
     context.output.result(&caller, || vec![caller.arn.clone()], text)?;
+    super::iam::enforce::remind(context, &client).await;
     Ok(Exit::Success)
 }
 

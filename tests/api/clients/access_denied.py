@@ -72,6 +72,8 @@ for path in os.environ["OPERATIONS"].split():
         for protocol, *request in requests(known[package], operation):
             results[protocol] = response(send, known[package], *request)
     for protocol, text in results.items():
+        if package in ("peer", "traffic") and "UnknownOperationException" in text:
+            continue  # The console cannot even encode these.
         seen[protocol] = seen.get(protocol, 0) + 1
         if "is not authorized to perform" not in text or not ("AccessDenied" in text or "UnauthorizedOperation" in text):
             allowed.append((protocol, path, text[:200]))

@@ -17,6 +17,10 @@ def box(family, script="echo ready; trap exit TERM; sleep 600 & wait", secret=No
     return {"family": family, "containerDefinitions": [own | ({"secrets": [{"name": "S", "valueFrom": secret}]} if secret else {})], **more}
 
 
+def file_of(secret):
+    return {"environmentFiles": [{"type": "s3", "value": secret}]}
+
+
 def stopped(caller, family, **more):
     task = caller("ecs").run_task(taskDefinition=family, **more)["tasks"][0]["taskArn"]
     return until("the task stops", lambda: next((it for it in ecs.describe_tasks(tasks=[task])["tasks"] if it["lastStatus"] == "STOPPED"), None))
@@ -99,7 +103,7 @@ for we, they in ((a, b), (b, a)):
     denied("iam:PassRole", own.update_service, service=we.service, taskDefinition=they.service)
     denied("iam:PassRole", own.create_service, serviceName=job, taskDefinition=they.service, desiredCount=0)
     denied("ecs:RunTask", own.run_task, taskDefinition=they.service)
-    denied("no execution role", own.register_task_definition, **box(job, secret=they.secret))
+    denied("no execution role", own.register_task_definition, **box(job, container=file_of(they.secret)))
     denied("explicit deny", own.register_task_definition, **box(job, container={"privileged": True}))
     denied("explicit deny", own.register_task_definition, **box(job, volumes=[{"name": "etc", "host": {"sourcePath": "/etc"}}]))
 
@@ -109,7 +113,9 @@ reason = stopped(a.user, "a-job")["stoppedReason"]
 assert reason.startswith("ResourceInitializationError: unable to pull secrets") and "AccessDeniedException: User: " in reason, reason
 assert "assumed-role/a-execution/" in reason, reason
 # Without an execution role, a task gets what its launcher may read.
-a.user("ecs").register_task_definition(**box("a-job", '[ "$S" = "password of a" ] && exit 42', secret=a.secret))
+settings = a.user("secretsmanager").create_secret(Name="a/settings", SecretString="CODE=42")["ARN"]
+a.user("ecs").register_task_definition(**box("a-job", "exit $CODE", container=file_of(settings)))
+denied("no execution role", a.user("ecs").run_task, taskDefinition="a-job", overrides={"containerOverrides": [{"name": "main"} | file_of(b.secret)]})
 assert stopped(a.user, "a-job")["containers"][0]["exitCode"] == 42
 
 # An application can do what its task role allows, and nothing else.
@@ -122,7 +128,7 @@ denied("ecs:ListTasks", inside("ecs").list_tasks)
 
 # A task whose role has no policy keeps the default rights, but reaches no other role, no other secret and not the host.
 legacy = credentials(running("legacy"))
-ecs.register_task_definition(**box("secretive", secret=b.secret))
+ecs.register_task_definition(**box("secretive", container=file_of(b.secret)))
 ecs.register_task_definition(**box("monitor", container={"privileged": True}))
 legacy("ecs").update_service(service=b.service, desiredCount=1)
 assert stopped(legacy, "legacy", overrides={"containerOverrides": [{"name": "main", "command": ["true"]}]})["containers"][0]["exitCode"] == 0

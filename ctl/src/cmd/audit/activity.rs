@@ -9,7 +9,6 @@ use crate::table::{Keep, Table};
 use crate::time::age;
 
 /// The calls that succeeded only because their role is in audit mode: those of one role, or of all.
-#[allow(dead_code, reason = "for `berth iam enforce`")]
 pub(crate) async fn would_deny(
     client: &Client,
     role: Option<&str>,
@@ -22,7 +21,6 @@ pub(crate) async fn would_deny(
 }
 
 /// One line for each principal, action and resource.
-#[allow(dead_code, reason = "for `berth iam enforce`")]
 pub(crate) fn table(activities: &[AccessActivity], now_unix_ms: i64) -> Table {
     let mut table = Table::new(&[
         ("PRINCIPAL", Keep::Always),

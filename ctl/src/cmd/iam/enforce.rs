@@ -1,6 +1,8 @@
 //! `berth iam enforce`: ends audit mode, and switches strict mode on and off.
 
-use berth_proto::admin::v1::{AccessMode, AccessModeChange, DescribeAccessModeRequest, UpdateAccessModeRequest};
+use berth_proto::admin::v1::{
+    AccessMode, AccessModeChange, DescribeAccessModeRequest, UpdateAccessModeRequest,
+};
 use clap::Args;
 
 use crate::client::Client;
@@ -104,13 +106,18 @@ impl Enforce {
             || mode.audited_roles.clone(),
             || {
                 let mut lines = vec![summary(&mode)];
-                for (title, roles) in [("In audit mode", &mode.audited_roles), ("Without a policy", &mode.unrestricted_roles)] {
+                for (title, roles) in
+                    [("In audit mode", &mode.audited_roles), ("Without a policy", &mode.unrestricted_roles)]
+                {
                     if !roles.is_empty() {
                         lines.push(format!("{title}: {}", roles.join(", ").escape_debug()));
                     }
                 }
                 if !denials.is_empty() {
-                    lines.push(format!("\n{}", context.output.table(&activity::table(&denials, context.now_unix_ms()), "")));
+                    lines.push(format!(
+                        "\n{}",
+                        context.output.table(&activity::table(&denials, context.now_unix_ms()), "")
+                    ));
                 }
                 format!("{}\n", lines.join("\n").trim_end())
             },
@@ -126,6 +133,7 @@ impl Enforce {
     fn covers(&self, principal: &str, mode: &AccessMode) -> bool {
         let name = |reference: &str| reference.rsplit('/').next().unwrap_or_default().to_owned();
         let role = name(principal);
-        mode.audited_roles.contains(&role) && (self.roles.is_empty() || self.roles.iter().any(|one| name(one) == role))
+        mode.audited_roles.contains(&role)
+            && (self.roles.is_empty() || self.roles.iter().any(|one| name(one) == role))
     }
 }

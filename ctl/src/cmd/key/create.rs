@@ -73,6 +73,7 @@ impl Create {
         context
             .output
             .note(&format!("Role: {role}. Expires: {expiry}. Save the secret: it cannot be shown again."));
+        crate::cmd::iam::enforce::remind(context, client).await;
         Ok(())
     }
 }
