@@ -21,6 +21,10 @@ def file_of(secret):
     return {"environmentFiles": [{"type": "s3", "value": secret}]}
 
 
+def volume(name):
+    return [{"name": name, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": True, "labels": {"berth.volume": name}}}]
+
+
 def stopped(caller, family, **more):
     task = caller("ecs").run_task(taskDefinition=family, **more)["tasks"][0]["taskArn"]
     return until("the task stops", lambda: next((it for it in ecs.describe_tasks(tasks=[task])["tasks"] if it["lastStatus"] == "STOPPED"), None))
@@ -55,6 +59,7 @@ class Team:
             allow("iam:PassRole", arn("iam", f"role/{name}-*")),
             allow("secretsmanager:*", secrets),
             allow("*", effect="Deny", Bool={"berth:host-access": "true"}),
+            allow("*", effect="Deny", **{"ForAnyValue:StringNotLike": {"berth:shared-volumes": f"{name}-*"}}),
         )
         self.user("ecs").register_task_definition(
             **box(self.service, secret=self.secret, taskRoleArn=self.task_role, executionRoleArn=self.execution_role))
@@ -95,7 +100,7 @@ for we, they in ((a, b), (b, a)):
     session = they.user("ecs").execute_command(task=theirs, command="sh", interactive=True)["session"]["sessionId"]
     denied("another principal", we.user("ssm").resume_session, SessionId=session)
     they.user("ssm").terminate_session(SessionId=session)
-    # Borrowing roles, secrets and the host.
+    # Borrowing roles, secrets, the host and volumes.
     job = f"{we.name}-job"
     denied("iam:PassRole", own.register_task_definition, **box(job, taskRoleArn=they.task_role))
     denied("iam:PassRole", own.register_task_definition, **box(job, executionRoleArn=f"{they.name}-execution"))
@@ -106,6 +111,8 @@ for we, they in ((a, b), (b, a)):
     denied("no execution role", own.register_task_definition, **box(job, container=file_of(they.secret)))
     denied("explicit deny", own.register_task_definition, **box(job, container={"privileged": True}))
     denied("explicit deny", own.register_task_definition, **box(job, volumes=[{"name": "etc", "host": {"sourcePath": "/etc"}}]))
+    denied("explicit deny", own.register_task_definition, **box(job, volumes=volume(f"{we.name}-db") + volume(f"{they.name}-db")))
+    own.register_task_definition(**box(job, volumes=volume(f"{we.name}-db")))
 
 # Our execution role cannot fetch their secret.
 a.user("ecs").register_task_definition(**box("a-job", "true", secret=b.secret, executionRoleArn=a.execution_role))
