@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use berth_process::clock::Clock;
+use berth_process::credential::Credential;
 use berth_process::entropy::Entropy;
-use berth_process::identity::AgentIdentity;
+use berth_process::identity::Component;
 use berth_process::net::{self, Connector, Listen as _};
 use berth_process::ops::{self, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::token::Signer;
 use berth_process::watchdog::Watchdog;
 use prometheus_client::registry::Registry;
 use tracing::info;
@@ -35,6 +35,7 @@ pub mod cleanup;
 pub mod conduit;
 pub mod config;
 pub mod controllers;
+mod credential;
 pub mod definition;
 mod detour;
 pub mod disk;
@@ -86,7 +87,8 @@ const AGENTS_PER_CONNECTION: usize = 100;
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
-    let identity = AgentIdentity::load(&config.identity).context("load the identity")?;
+    let credential = Credential::open(Component::Agent, &config.identity, &config.data_dir, Clock::system())
+        .context("load the identity")?;
     let mut registry = Registry::default();
     let metrics = Arc::new(Metrics::register(&mut registry));
     let readiness = Readiness::new();
@@ -99,7 +101,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         OnError::Shutdown,
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
-    let start = start_all(&config, &identity, &metrics, &presence, &shutdown);
+    let start = start_all(&config, credential, &metrics, &presence, &shutdown);
     let agents = tokio::select! {
         () = shutdown.wait_for_signal() => None,
         agents = start => Some(agents?),
@@ -147,17 +149,16 @@ fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
 
 async fn start_all(
     config: &Config,
-    identity: &AgentIdentity,
+    credential: Credential,
     metrics: &Arc<Metrics>,
     presence: &Arc<Presence>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<Vec<agent::Agent>> {
     let (clock, entropy) = (Clock::system(), Entropy::system());
-    let connector = Connector::tcp(Some(identity.ca_pem.clone()));
-    let key = &identity.agent_key;
-    let signer = Signer::new(&*key.access_key_id, &*key.secret_access_key, clock.clone())
-        .in_region(config.region.as_deref());
-    let deployment = format!("{}/{}", identity.cluster_id, config.region.as_deref().unwrap_or_default());
+    let connector = Connector::trusting(credential.trust());
+    let signer = credential.signer().in_region(config.region.as_deref());
+    let deployment = format!("{}/{}", credential.cluster_id(), config.region.as_deref().unwrap_or_default());
+    credential::maintain(credential, shutdown);
     let interner = Arc::new(Interner::default());
     let mut channels = Arc::new(Channels::new(connector.clone()));
     let mut instances = Vec::new();

@@ -175,6 +175,9 @@ impl Session {
 
     fn lost(&self, controller: &str, error: &Error) {
         self.parts.metrics.session_failed();
+        if matches!(error, Error::Status(status) if status.code() == tonic::Code::Unauthenticated) {
+            self.parts.signer.request_refresh(controller);
+        }
         let cluster = &self.parts.inventory.cluster;
         let is_unknown_cluster =
             matches!(error, Error::Status(status) if status.code() == tonic::Code::NotFound);
@@ -218,6 +221,7 @@ impl Session {
             None => return Err(Error::Ended),
         };
         self.backoff.reset();
+        self.parts.signer.request_refresh(controller);
         self.parts.engine.supersede(welcome.stale_reports.clone()).await;
         tracing::info!(
             controller,

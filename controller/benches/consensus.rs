@@ -55,13 +55,13 @@ impl Sessions for NoSessions {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let alone = cluster(1, 1).await?;
+    let alone = Box::pin(cluster(1, 1)).await?;
     for writers in [1, 64, 1_024] {
         write("1 controller", &alone[..1], writers).await;
     }
     stop(alone).await;
 
-    let three = cluster(3, 2).await?;
+    let three = Box::pin(cluster(3, 2)).await?;
     for writers in [1, 16, 64, 256, 1_024] {
         write("3 controllers, via the leader", &three[..1], writers).await;
     }
@@ -76,7 +76,7 @@ async fn main() -> anyhow::Result<()> {
         println!("log on disk: {} MiB", size_mib(controller.dir.path()));
     }
     stop(three).await;
-    failovers().await
+    Box::pin(failovers()).await
 }
 
 async fn write(what: &str, controllers: &[Controller], writers: usize) {
@@ -131,7 +131,7 @@ async fn measure<F: Future<Output = bool>>(
 async fn failovers() -> anyhow::Result<()> {
     let mut pauses = Vec::new();
     for round in 0..FAILOVERS {
-        let mut controllers = cluster(3, 100 + round).await?;
+        let mut controllers = Box::pin(cluster(3, 100 + round)).await?;
         let leader = controllers.remove(0);
         let gone = Instant::now();
         leader.consensus.stop().await;

@@ -88,6 +88,8 @@ pub struct Parts {
     pub policy: Policy,
     /// Calls a second that each access key may make.
     pub calls_per_key: u32,
+    /// The age at which a host's key is renewed.
+    pub host_key_renewal: std::time::Duration,
     /// Regions that calls may be in.
     pub regions: Regions,
     /// The addresses that tasks have.
@@ -215,6 +217,7 @@ impl Api {
             .into_axum_router()
             .layer(lengths::layer())
             .layer(from_fn(trace::trace))
+            .layer(from_fn_with_state(Arc::clone(&self.authenticator), auth::host::confine))
             .layer(from_fn_with_state(self.authorizer(operations), authorization::authorize))
             .layer(from_fn_with_state(self.regions.clone(), region::choose))
             .layer(from_fn_with_state((self.audit(), self.regions.clone()), audit::record))

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use berth_model::ec2::network::{Addressing, Block, ParseBlockError};
 use berth_model::elbv2::address::Pool;
@@ -14,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::backup::Schedule;
 use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
 use crate::raft::Salvage;
-use crate::region::Regions;
+
+mod mistakes;
 
 /// A Berth controller: replicates the cluster's state and serves the API.
 #[derive(Clone, Debug, Parser)]
@@ -66,6 +66,15 @@ pub struct Args {
     /// Serve the AWS APIs and the console over TLS, with a certificate from the cluster's CA.
     #[arg(long)]
     aws_tls: bool,
+    /// Serve them with this certificate chain (PEM) instead. It is reloaded when it changes. Implies --aws-tls.
+    #[arg(long, value_name = "FILE")]
+    aws_tls_certificate: Option<PathBuf>,
+    /// The private key (PEM) of --aws-tls-certificate.
+    #[arg(long, value_name = "FILE")]
+    aws_tls_key: Option<PathBuf>,
+    /// The age at which the keys of joined hosts are renewed [default: 7d].
+    #[arg(long, value_name = "DURATION")]
+    host_key_renewal: Option<NonZeroDuration>,
     /// Regions to serve in addition to the home region; `*` for all.
     #[arg(long, alias = "aws-regions", env = "BERTH_REGIONS", value_delimiter = ',', value_name = "REGION")]
     regions: Vec<String>,
@@ -186,6 +195,12 @@ pub struct Config {
     pub aws_listen: SocketAddr,
     /// Serve it over TLS.
     pub aws_tls: bool,
+    /// The operator's certificate chain for it.
+    pub aws_tls_certificate: Option<PathBuf>,
+    /// The private key of that certificate.
+    pub aws_tls_key: Option<PathBuf>,
+    /// The age at which the keys of joined hosts are renewed.
+    pub host_key_renewal: NonZeroDuration,
     /// Regions that calls may be in beside the deployment's own; `*` for any.
     #[serde(alias = "aws_regions")]
     pub regions: Vec<String>,
@@ -282,6 +297,9 @@ impl Default for Config {
             ops_listen: SocketAddr::from(([127, 0, 0, 1], 7401)),
             aws_listen: SocketAddr::from(([127, 0, 0, 1], 7402)),
             aws_tls: false,
+            aws_tls_certificate: None,
+            aws_tls_key: None,
+            host_key_renewal: NonZeroDuration::from_secs(7 * 24 * 3600),
             regions: Vec::new(),
             calls_per_key: CALLS_PER_KEY,
             task_network: Addressing::DEFAULT.range.to_string(),
@@ -379,44 +397,6 @@ impl Config {
             self.advertise.rsplit_once(':').map(|(host, _port)| host.trim_matches(['[', ']']).to_owned());
         host.into_iter().chain([self.listen.ip().to_string()]).collect()
     }
-
-    /// Everything that does not fit together.
-    fn mistakes(&self) -> Vec<String> {
-        let mut mistakes = Vec::new();
-        if self.identity.as_os_str().is_empty() {
-            mistakes
-                .push("--identity is missing: set it to the controller.json that `berth init` wrote".into());
-        }
-        if self.data_dir.as_os_str().is_empty() {
-            mistakes.push("--data-dir is missing: set it to a persistent directory".into());
-        }
-        if self.instance_lost_after.get() < Duration::from_secs(3) {
-            let given = self.instance_lost_after;
-            mistakes.push(format!(
-                "instance_lost_after is {given}: below 3s a lost packet looks like a lost host"
-            ));
-        }
-        let bad = self.regions.iter().filter(|name| !Regions::may_list(name));
-        mistakes.extend(bad.map(|name| {
-            format!(
-                "--regions has {name:?}: a region must be `*` or contain only lower-case letters, digits \
-                 and hyphens"
-            )
-        }));
-        if self.registry.is_some() != self.registry_secret.is_some() {
-            mistakes.push("--registry and --registry-secret must be used together".into());
-        }
-        mistakes.extend(self.consensus().mistakes());
-        mistakes.extend(self.addressing().err().map(|mistake| format!("task_network: {mistake}")));
-        mistakes.extend(self.pool().err().map(|mistake| format!("traffic_addresses: {mistake}")));
-        if self.advertise.is_empty() && self.listen.ip().is_unspecified() {
-            mistakes.push(format!(
-                "--advertise is missing: other hosts cannot reach this controller at {}",
-                self.listen
-            ));
-        }
-        mistakes
-    }
 }
 
 // === impl Args ===
@@ -464,7 +444,10 @@ impl Args {
             backups_kept: self.backups_kept.unwrap_or(file.backups_kept),
             ops_listen: self.ops_listen.unwrap_or(file.ops_listen),
             aws_listen: self.aws_listen.unwrap_or(file.aws_listen),
-            aws_tls: self.aws_tls || file.aws_tls,
+            aws_tls: self.aws_tls || file.aws_tls || self.aws_tls_key.is_some() || file.aws_tls_key.is_some(),
+            aws_tls_certificate: self.aws_tls_certificate.or(file.aws_tls_certificate),
+            aws_tls_key: self.aws_tls_key.or(file.aws_tls_key),
+            host_key_renewal: self.host_key_renewal.unwrap_or(file.host_key_renewal),
             regions: if self.regions.is_empty() { file.regions } else { self.regions },
             calls_per_key: self.calls_per_key.unwrap_or(file.calls_per_key),
             task_network: self.task_network.map_or(file.task_network, |range| range.to_string()),

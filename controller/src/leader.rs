@@ -18,7 +18,7 @@ use crate::services;
 use crate::services::acm::acme::Issuer;
 use crate::services::cloudwatch::alarm_action;
 use crate::services::ecs::webhook;
-use crate::services::volume;
+use crate::services::{host, volume};
 
 /// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub(crate) async fn run(
     consensus: Consensus,
     context: Context,
     begin: impl Fn() + Send + Sync,
-    (web, issuer, volumes): (Web, Option<Issuer>, volume::Worker),
+    (web, issuer, (volumes, keys)): (Web, Option<Issuer>, (volume::Worker, host::Worker)),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -64,6 +64,7 @@ pub(crate) async fn run(
             epoch.spawn("certificates", OnError::Shutdown, issuing);
         }
         epoch.spawn("volumes", OnError::Shutdown, volumes.clone().run(epoch.clone()));
+        epoch.spawn("key rotation", OnError::Shutdown, keys.clone().run(epoch.clone()));
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);

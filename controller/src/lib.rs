@@ -13,6 +13,7 @@ mod console;
 pub mod document;
 pub mod error;
 pub mod feed;
+pub mod keyring;
 pub mod leader;
 pub mod limits;
 mod line;

@@ -54,7 +54,7 @@ async fn serve(config: &Config) -> anyhow::Result<ExitCode> {
     shutdown.end_process_in_time();
     let environment = Environment {
         listen,
-        connector: Connector::tcp(Some(identity.authority.certificate_pem.clone())),
+        connector: Connector::tcp(Some(identity.trusted_ca_pem())),
         certificate: Some(certificate),
         storage: Storage::Directory(config.data_dir.clone()),
         clock: Clock::system(),

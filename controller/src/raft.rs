@@ -54,6 +54,7 @@ mod entrance;
 mod forward;
 mod greeting;
 mod identity;
+mod keys;
 pub mod leadership;
 mod level;
 mod log_store;

@@ -21,6 +21,7 @@ mod ec2;
 pub mod ecr;
 pub(crate) mod ecs;
 mod elbv2;
+pub(crate) mod host;
 mod iam;
 mod logs;
 mod scheduling;
@@ -45,6 +46,7 @@ pub(crate) static ALL: &[&Definition] = &[
     &codedeploy::definition::SERVICE,
     &ec2::definition::SERVICE,
     &ecr::definition::SERVICE,
+    &host::definition::SERVICE,
     &iam::definition::SERVICE,
     &logs::definition::SERVICE,
     &secretsmanager::definition::SERVICE,

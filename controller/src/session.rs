@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::feed::{Ended, Event, Feed};
+use crate::keyring::HostCredential;
 use crate::limits::{RACES_PER_CALL, SESSION_QUEUE, SESSIONS};
 use crate::proposer::{ProposeError, Proposer};
 use crate::raft::Consensus;
@@ -39,6 +40,7 @@ use crate::samples::Samples;
 
 pub mod conduits;
 mod connection;
+mod credential;
 pub mod leases;
 pub mod liveness;
 pub mod logs;
@@ -223,13 +225,11 @@ impl Sessions {
         id: InstanceId,
         copies: &[pb::PersistentVolume],
     ) -> Result<(), Status> {
-        let view = self
-            .consensus
-            .linearize()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?
-            .in_region(region);
-        for command in berth_model::volume::validate::adoptions(id, copies, &view) {
+        let whole =
+            self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let view = whole.in_region(region);
+        let copies = credential::credible_copies(id, copies, (&view, &whole));
+        for command in berth_model::volume::validate::adoptions(id, &copies, &view) {
             self.proposer.propose(view.addressed(command)).await.map_err(unrecorded)?;
         }
         Ok(())
@@ -238,7 +238,7 @@ impl Sessions {
     async fn open(
         &self,
         region: Option<Region>,
-        proven: Proven,
+        (proven, credential): (Proven, HostCredential),
         mut inbound: Streaming<pb::AgentMessage>,
     ) -> Result<Outbound, Status> {
         if self.registry.len() >= SESSIONS {
@@ -249,8 +249,10 @@ impl Sessions {
         if self.consensus.leadership().borrow().leader.is_none() || self.is_cut_off.load(Ordering::Relaxed) {
             return Err(Status::unavailable("this controller has no leader; try another"));
         }
-        let hello = first_message(&mut inbound).await?;
+        let mut hello = first_message(&mut inbound).await?;
         proven.check(&hello.container_instance_id)?;
+        self.admit(&credential, &mut hello).await?;
+        let tracked = credential.track("agent", &hello.host_name);
         let id = self.register(region.as_ref(), &hello).await?;
         if !hello.volumes.is_empty() {
             self.adopt_volumes(region.as_ref(), id, &hello.volumes).await?;
@@ -264,12 +266,13 @@ impl Sessions {
             outbound: outbound.clone(),
         };
         self.registry.insert(id, entry);
-        let place = Place { region, instance: id };
+        let place = Place { region, instance: id, credential };
         let connection = Connection::new(self.clone(), place, end.clone(), manifest_changed, outbound);
         let sessions = self.clone();
         self.shutdown.spawn("agent session", OnError::Log, async move {
             let reason = connection.run(inbound, hello).await;
             end.cancel();
+            drop(tracked);
             tracing::info!(container_instance = %id, reason, "an agent's session ended");
             sessions.registry.remove(id, &end);
             Ok::<(), std::convert::Infallible>(())
@@ -290,7 +293,8 @@ impl Agents for Sessions {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let region = Chosen::of(request.extensions()).cloned();
         let proven = Proven::of(request.metadata());
-        self.open(region, proven, request.into_inner()).await.map(Response::new)
+        let credential = HostCredential::of(request.extensions())?;
+        self.open(region, (proven, credential), request.into_inner()).await.map(Response::new)
     }
 
     async fn push_logs(
@@ -305,7 +309,8 @@ impl Agents for Sessions {
         &self,
         request: Request<Streaming<pb::ConduitOutput>>,
     ) -> Result<Response<Self::PushConduitStream>, Status> {
-        let (input, pass_on) = self.conduits.attach(request.into_inner()).await?;
+        let (input, pass_on) =
+            self.conduits.attach(Proven::of(request.metadata()), request.into_inner()).await?;
         let token = self.shutdown.token().clone();
         self.shutdown.spawn("conduit", OnError::Log, async move {
             token.run_until_cancelled(pass_on).await;

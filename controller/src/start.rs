@@ -10,7 +10,7 @@ use berth_model::ec2::network::Addressing;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{self, ClusterIdentity};
-use berth_process::net::{self, Connector, Listen, Web};
+use berth_process::net::{self, Connector, Listen, Protocol, Web};
 use berth_process::ops::{Metrics, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::tls;
@@ -36,7 +36,7 @@ use crate::reconcile::Context;
 use crate::region::Regions;
 use crate::services::acm::acme::{self, Issuer};
 use crate::services::cloudwatch::collect;
-use crate::services::volume;
+use crate::services::{host, volume};
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
 use crate::store::logs::{self, Disk, Quorum};
@@ -47,9 +47,11 @@ use crate::{backup, leader, metrics, services, store};
 
 mod audit;
 mod bootstrap;
+mod certificates;
 mod serve;
 
 use audit::Audit;
+use certificates::Certificates;
 use serve::{
     as_others_see, follow_readiness, listen_error, local_address, serve_aws, serve_ops, write_ready_file,
 };
@@ -129,6 +131,9 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// A TLS certificate cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] certificates::Error),
     /// The ready file cannot be written.
     #[error("cannot write {path}")]
     ReadyFile {
@@ -158,6 +163,7 @@ pub async fn run<L: Listen>(
     let (watchdog, directory) = (Watchdog::start(&shutdown), storage.directory().map(Path::to_owned));
     let archive = wiring::open_archive(&storage, config, &entropy, &shutdown)?;
     let metrics = MetricStore::open(storage.directory());
+    let certificates = Certificates::new(config, identity, certificate, directory.as_deref())?;
     let setup = Setup {
         storage,
         address: advertise.clone(),
@@ -165,7 +171,7 @@ pub async fn run<L: Listen>(
         clock: clock.clone(),
         entropy: entropy.clone(),
         connector,
-        peer_key: identity.peer_key.clone(),
+        peer_key: certificates.peer_key(),
         origin: origin(config, identity),
         readiness: readiness.clone(),
         shutdown: shutdown.clone(),
@@ -191,10 +197,11 @@ pub async fn run<L: Listen>(
     )?;
     served_metrics.set(registry);
     let (routes, serving) = (parts.routes.clone(), shutdown.child());
-    serve_aws(aws_listen, parts.aws.clone(), certificate.clone().filter(|_| config.aws_tls), &serving);
-    let served = serving.clone();
+    serve_aws(aws_listen, parts.aws.clone(), certificates.aws(), &serving);
+    let (served, certificate) = (serving.clone(), certificates.grpc());
+    certificates.follow(&consensus, &shutdown);
     serving.spawn("server", OnError::Shutdown, async move {
-        net::serve(routes, listen, certificate.as_ref(), &served).await
+        net::serve_with(Protocol::Http2, routes, listen, certificate, &served).await
     });
     follow_readiness(&consensus, readiness, &shutdown);
     let addresses = serde_json::json!({ "grpc": address, "ops": ops_address, "aws": aws_address });
@@ -260,7 +267,7 @@ struct Assembled {
     context: Context,
     web: Web,
     issuer: Option<Issuer>,
-    volumes: volume::Worker,
+    workers: (volume::Worker, host::Worker),
     current: leader::Current,
     usage: Usage,
     metrics: MetricStore,
@@ -311,6 +318,7 @@ impl Assembled {
             entropy: entropy.clone(),
             policy: config.policy(),
             calls_per_key: config.calls_per_key,
+            host_key_renewal: config.host_key_renewal.get(),
             regions: Regions::new(&identity.region, &config.regions),
             addressing,
             web: web.clone(),
@@ -333,7 +341,8 @@ impl Assembled {
             archive: archive.clone(),
             audit: audit.disk.clone(),
         };
-        let others = Routes::new(PeerService::server(consensus.clone(), Arc::new(door)))
+        let keyring = Some(api.authenticator().keyring().clone());
+        let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))
             .add_service(AgentsServer::new(sessions.clone()))
             .add_service(ProxiesServer::new(proxies.clone()));
         let routes = services::routes(&api, others)?;
@@ -380,7 +389,8 @@ impl Assembled {
         };
         let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
         let issuer = config.acme_directory.clone().map(|directory| {
-            let key = Arc::new(SealingKey::from_hex(&identity.sealing_key_hex)?);
+            let feed = consensus.feed().clone();
+            let key = Arc::new(SealingKey::of(identity, move || feed.view())?);
             let (heard, entropy) = (heard.clone(), context.entropy.clone());
             Ok::<_, NotASealingKey>(Issuer { directory, binding, web: web.clone(), key, heard, entropy })
         });
@@ -394,7 +404,7 @@ impl Assembled {
             heard,
             context,
             web,
-            volumes: services::volume::Worker::new(api.handlers()),
+            workers: (volume::Worker::new(api.handlers()), host::Worker::new(api.handlers())),
             current,
             usage: api.usage(),
             metrics,
@@ -452,7 +462,7 @@ impl Assembled {
             until("log sweep", Box::pin(sweep));
         }
         until("key use", Box::pin(note_key_use(self.usage, self.context.proposer.clone())));
-        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer, self.volumes));
+        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer, self.workers));
         let begin = move || {
             leases.reset();
             heard.reset();

@@ -18,24 +18,25 @@ use berth_model::state::View;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::Web;
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::tls::{Authority, Certificate, PROXY_NAME};
+use berth_process::tls::{Certificate, PROXY_NAME};
 use berth_proto::traffic::v1 as pb;
 use berth_proto::traffic::v1::proxies_server::Proxies as ProxiesService;
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
-use ring::hmac;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::auth::{NotASealingKey, Principal, SealingKey};
+use crate::keyring::HostCredential;
 use crate::limits::PROXIES;
 use crate::raft::Consensus;
 use crate::region::Chosen;
 use crate::store::logs::LogArchive;
 
 mod access_log;
+mod credential;
 pub mod heartbeat;
 mod jwks;
 mod reports;
@@ -67,7 +68,7 @@ pub struct Proxies {
     /// Where access logs go.
     archive: Arc<dyn LogArchive>,
     key_sets: Arc<KeySets>,
-    authority: Arc<Authority>,
+    identity: Arc<ClusterIdentity>,
     scope: Arc<Mutex<Shutdown>>,
     shutdown: Shutdown,
 }
@@ -100,12 +101,11 @@ impl Proxies {
         shutdown: Shutdown,
     ) -> Result<Self, NotASealingKey> {
         let scope = Arc::new(Mutex::new(shutdown.child()));
-        let key = hmac::Key::new(hmac::HMAC_SHA256, identity.sealing_key_hex.as_bytes());
-        let cookie_key = hmac::sign(&key, b"cookies of load balancers").as_ref().into();
-        let sealing_key = Arc::new(SealingKey::from_hex(&identity.sealing_key_hex)?);
+        let (cookie_key, feed) = (identity.cookie_key().into(), consensus.feed().clone());
+        let sealing_key = Arc::new(SealingKey::of(identity, move || feed.view())?);
         let (tables, live) = (Arc::default(), Arc::default());
         let key_sets = Arc::new(KeySets::new(web));
-        let authority = Arc::new(identity.authority.clone());
+        let identity = Arc::new(identity.clone());
         Ok(Self {
             consensus,
             cookie_key,
@@ -114,7 +114,7 @@ impl Proxies {
             live,
             archive,
             key_sets,
-            authority,
+            identity,
             scope,
             shutdown,
         })
@@ -136,7 +136,7 @@ impl Proxies {
         made.handovers = handover::target_groups(&here, now);
         for certificate in &mut made.certificates {
             let found = here.certificate(&certificate.arn);
-            let key = found.and_then(|it| self.sealing_key.unseal(&seal_of(&it.id), &it.sealed_key));
+            let key = found.and_then(|it| self.sealing_key.unseal_stored(&seal_of(&it.id), &it.sealed_key));
             certificate.private_key_pem = key.unwrap_or_default();
         }
         made.key_sets = self.key_sets.of(here.elb().balancers().flat_map(|balancer| balancer.key_sets()));
@@ -146,15 +146,15 @@ impl Proxies {
     }
 
     /// What a proxy proves itself to others with: a certificate of its own, for this session and until the next.
-    fn passage(&self, port: u32) -> Option<pb::Passage> {
-        let issued = self.authority.issue_for_proxy();
+    fn passage(&self, port: u32, generation: u32) -> Option<pb::Passage> {
+        let issued = self.identity.active(generation).authority.issue_for_proxy();
         let Certificate { certificate_pem, key_pem } = issued
             .inspect_err(|error| tracing::error!(%error, "cannot issue a certificate for a proxy"))
             .ok()?;
         Some(pb::Passage {
             port,
             name: PROXY_NAME.to_owned(),
-            authority_pem: self.authority.certificate_pem.clone(),
+            authority_pem: self.identity.published_ca(generation).0,
             chain_pem: certificate_pem,
             private_key_pem: key_pem,
         })
@@ -174,14 +174,21 @@ impl Proxies {
     async fn hold(
         &self,
         (region, id, host): (Option<Region>, &str, &str),
-        (level, has_keys): (u32, bool),
+        (level, has_keys, credential): (u32, bool, HostCredential),
         mut reports: Streaming<pb::Report>,
         tables: mpsc::Sender<pb::Table>,
     ) -> &'static str {
         let (mut views, mut keys) = (self.consensus.feed().views(), self.key_sets.versions());
         let (mut sent, mut passage): (Option<Sent>, Option<pb::Passage>) = (None, None);
+        let mut generation = 0;
         loop {
             let view = views.borrow_and_update().clone();
+            if credential.check(&view).is_err() {
+                return "its credential is no longer accepted";
+            }
+            if generation != view.hosts().key_generation {
+                (generation, sent, passage) = (view.hosts().key_generation, None, None);
+            }
             keys.mark_unchanged();
             let here = view.in_region(region.as_ref());
             let held = here.elb().held_by(id).map(|address| address.to_string()).collect();
@@ -196,7 +203,7 @@ impl Proxies {
                 let mut table = understood(table, level, has_keys);
                 table.addresses_revision = view.revision();
                 if let Some(listener) = table.listeners.iter().find(|listener| listener.is_passage) {
-                    passage = passage.or_else(|| self.passage(listener.port));
+                    passage = passage.or_else(|| self.passage(listener.port, generation));
                     table.passage.clone_from(&passage);
                 }
                 if tables.send(table).await.is_err() {
@@ -225,7 +232,7 @@ impl Proxies {
                     },
                     // Cancel-safe: a message that was not returned stays in the stream.
                     report = reports.message() => match report {
-                        Ok(Some(report)) => self.note(region.as_ref(), id, report),
+                        Ok(Some(report)) => self.note(region.as_ref(), id, credential::own(report, &credential, host)),
                         Ok(None) => return "the proxy closed it",
                         Err(_) => return "the connection was lost",
                     },
@@ -271,11 +278,12 @@ impl ProxiesService for Proxies {
         // One with the identity of an agent is a proxy of before there were certificates, or has been given the wrong file.
         let principal = request.extensions().get::<Principal>();
         let has_keys = principal.is_some_and(|principal| principal.role == Role::Proxy);
+        let credential = HostCredential::of(request.extensions())?;
         let mut reports = request.into_inner();
         let first = timeout(HELLO_TIMEOUT, reports.message()).await.map_err(|_| {
             Status::deadline_exceeded("the session handshake timed out: no report was received")
         })??;
-        let first = first.filter(|report| (1..=64).contains(&report.proxy_id.len()));
+        let first = first.filter(|report| credential::is_valid_id(&report.proxy_id));
         let first = first
             .ok_or_else(|| Status::invalid_argument("the first message of a session must be a report"))?;
         if self.live.lock().len() >= PROXIES {
@@ -284,8 +292,12 @@ impl ProxiesService for Proxies {
             ));
         }
         // What is older than what the proxy was told elsewhere must not be told here.
-        self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (id, host, level) = (first.proxy_id.clone(), first.host_name.clone(), first.level);
+        let view =
+            self.consensus.linearize().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        credential.check(&view).map_err(|error| Status::permission_denied(error.message))?;
+        let host = credential.host_name(&first.host_name, &view)?;
+        let first = credential::own(first, &credential, &host);
+        let (id, level, tracked) = (first.proxy_id.clone(), first.level, credential.track("proxy", &host));
         self.note(region.as_ref(), &id, first);
         let (sender, tables) = mpsc::channel(1);
         let (proxies, scope) = (self.clone(), self.scope.lock().clone());
@@ -293,11 +305,17 @@ impl ProxiesService for Proxies {
         scope.spawn("proxy session", OnError::Log, async move {
             tracing::info!(proxy = id, host, has_certificates = has_keys, "a proxy's session started");
             let ended = token
-                .run_until_cancelled(proxies.hold((region, &id, &host), (level, has_keys), reports, sender))
+                .run_until_cancelled(proxies.hold(
+                    (region, &id, &host),
+                    (level, has_keys, credential),
+                    reports,
+                    sender,
+                ))
                 .await;
             let reason = ended.unwrap_or("this controller closed it");
             tracing::info!(proxy = id, reason, "a proxy's session ended");
             proxies.part(&id);
+            drop(tracked);
             Ok::<(), std::convert::Infallible>(())
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(tables).map(Ok))))
@@ -308,7 +326,10 @@ impl ProxiesService for Proxies {
         request: Request<pb::KeepAccessLogRequest>,
     ) -> Result<Response<pb::KeepAccessLogResponse>, Status> {
         let region = Chosen::of(request.extensions()).cloned();
-        self.keep(region.as_ref(), request.into_inner()).await?;
+        let credential = HostCredential::of(request.extensions())?;
+        let mut request = request.into_inner();
+        request.host_name = credential.host_name(&request.host_name, &self.consensus.view())?;
+        self.keep(region.as_ref(), request).await?;
         Ok(Response::new(pb::KeepAccessLogResponse {}))
     }
 }

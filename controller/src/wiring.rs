@@ -12,6 +12,7 @@ use berth_process::reconcile::Status as ReconcilerStatus;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
+use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};
@@ -158,6 +159,10 @@ impl api::Membership for Members {
         }
         // Who leads knows best; who cannot reach the leader says what is known here.
         Ok(self.0.members().into_iter().map(Into::into).collect())
+    }
+
+    async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
+        self.0.describe_keys(own).await
     }
 
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError> {

@@ -168,6 +168,17 @@ pub(crate) enum Command {
     /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),
+    /// Manage the credentials of hosts
+    #[command(subcommand, alias = "hosts")]
+    Host(cmd::host::Host),
+    /// Manage the tokens with which hosts join
+    #[command(subcommand, alias = "join-tokens")]
+    JoinToken(cmd::join_token::JoinToken),
+    /// Add this host to a cluster
+    Join(cmd::join::Join),
+    /// Rotate the CA and the keys in controller.json
+    #[command(subcommand)]
+    Rotate(cmd::rotate::Rotate),
     /// Manage persistent volumes
     #[command(subcommand, alias = "volumes")]
     Volume(cmd::volume::Volume),

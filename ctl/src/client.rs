@@ -111,7 +111,11 @@ impl Interceptor for Signature {
 impl Client {
     /// Nothing is connected until the first call.
     pub(crate) fn new(connection: &Connection, clock: &Clock) -> Self {
-        let connector = Connector::tcp(connection.ca_pem.clone());
+        Self::through(Connector::tcp(connection.ca_pem.clone()), connection, clock)
+    }
+
+    /// The same with a connector that verifies controllers by itself.
+    pub(crate) fn through(connector: Connector, connection: &Connection, clock: &Clock) -> Self {
         let signature = Signature(
             connection
                 .access_key

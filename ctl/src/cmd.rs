@@ -18,9 +18,12 @@ pub(crate) mod dev;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
+pub(crate) mod host;
 pub(crate) mod iam;
 pub(crate) mod init;
 pub(crate) mod instance;
+pub(crate) mod join;
+pub(crate) mod join_token;
 pub(crate) mod key;
 pub(crate) mod load_balancer;
 pub(crate) mod logs;
@@ -31,6 +34,7 @@ pub(crate) mod port_forward;
 pub(crate) mod profile;
 pub(crate) mod ps;
 pub(crate) mod reconciler;
+pub(crate) mod rotate;
 pub(crate) mod run;
 pub(crate) mod secret;
 pub(crate) mod security_group;
@@ -65,6 +69,10 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Task(task) => Box::pin(task.run(context)).await,
         Command::Service(service) => Box::pin(service.run(context)).await,
         Command::Instance(instance) => Box::pin(instance.run(context)).await,
+        Command::Host(host) => Box::pin(host.run(context)).await,
+        Command::JoinToken(token) => Box::pin(token.run(context)).await,
+        Command::Join(join) => Box::pin(join.run(context)).await,
+        Command::Rotate(rotate) => Box::pin(rotate.run(context)).await,
         Command::Volume(volume) => Box::pin(volume.run(context)).await,
         Command::Controller(controller) => Box::pin(controller.run(context)).await,
         Command::Backup(backup) => Box::pin(backup.run(context)).await,

@@ -3,7 +3,7 @@
 
 mod containers;
 mod layout;
-mod process;
+pub(crate) mod process;
 mod state;
 mod stop;
 mod up;

@@ -1,4 +1,4 @@
-//! Any token on the first line, and any key set after it.
+//! Any token on the first line, and any key set after it. They also serve as a host's token and key, and as a CA pin.
 #![no_main]
 
 use berth_process::jwt::{KeySet, Token};
@@ -9,6 +9,10 @@ fuzz_target!(|text: &str| {
     let keys = KeySet::parse(document.as_bytes()).unwrap_or_default();
     let again = KeySet::parse(keys.to_json().as_bytes()).expect("its own output parses");
     assert_eq!(again.to_json(), keys.to_json());
+    let _ = berth_process::token::verify_host(token, document.as_bytes(), 0);
+    if let Ok(pin) = token.parse::<berth_process::tls::Pin>() {
+        assert_eq!(pin.to_string().parse(), Ok(pin));
+    }
     if let Some(token) = Token::parse(token) {
         assert!(keys.verify(&token).is_none() || keys.has_key_for(&token));
     }

@@ -92,6 +92,9 @@ pub fn arn(id: &str, scope: &Scope) -> String {
     format!("arn:{partition}:acm:{region}:{account}:certificate/{id}")
 }
 
+/// What the key of the ACME account is sealed for.
+pub const ACCOUNT_SEAL: &str = "acme account";
+
 /// What the private key of a certificate is sealed for.
 pub fn seal_of(id: &str) -> String {
     format!("certificate:{id}")

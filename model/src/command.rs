@@ -221,6 +221,8 @@ pub enum Command {
     SetSecretPolicy(Box<SetSecretPolicy>),
     /// Changes the access mode.
     Access(crate::access::Command),
+    /// Changes hosts and join tokens, or rotates keys.
+    Host(Box<crate::host::Command>),
 }
 
 /// A command for a region.
@@ -266,7 +268,7 @@ impl Command {
                 | Self::RaiseLevel(_)
                 | Self::Access(_)
                 | Self::InRegion(_)
-        )
+        ) || matches!(self, Self::Host(command) if command.is_of_deployment())
     }
 }
 

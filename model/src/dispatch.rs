@@ -112,6 +112,7 @@ impl Context<'_> {
             Command::Elb(command) => elbv2::apply::apply(self, command),
             Command::Acm(command) => acm::apply::apply(self, command),
             Command::Volume(command) => volume::apply::apply(self, command),
+            Command::Host(command) => crate::host::apply::apply(self, command),
             Command::Together(commands) => self.together(commands),
             Command::Gateway(command) => gateway::apply(self, command),
             Command::Discovery(command) => servicediscovery::apply::apply(self, command),

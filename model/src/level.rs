@@ -93,6 +93,7 @@ impl Command {
             Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::Volume(_) => 12,
+            Self::Host(_) => 13,
             Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,
             Self::StartTasks(StartTasks { tasks, .. }) | Self::QueueTasks(QueueTasks { tasks, .. })
                 if tasks.iter().any(|task| !task.scheduling.volumes.is_empty()) =>

@@ -29,6 +29,7 @@ pub mod ecs;
 pub mod elbv2;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub mod host;
 pub mod iam;
 pub mod level;
 pub mod logs;

@@ -126,6 +126,9 @@ pub struct State {
     /// By cluster and name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
+    /// Hosts and join tokens.
+    #[serde(default, skip_serializing_if = "crate::host::Tables::is_empty")]
+    pub(crate) hosts: crate::host::Tables,
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,

@@ -13,8 +13,10 @@
 //! The other files are JSON with a version. All are readable by their owner only. The controllers' file is the one truth: the
 //! others follow from it, and are written again from it whenever [`ClusterIdentity::write_all`] is run.
 
-mod file;
+pub(crate) mod file;
+mod host;
 mod key;
+mod rotation;
 
 use std::fmt;
 use std::path::Path;
@@ -25,7 +27,9 @@ use crate::entropy::Entropy;
 use crate::tls;
 
 pub use file::Error;
+pub use host::{Component, HostIdentity, HostSeed};
 pub use key::{AccessKey, Role};
+pub use rotation::{History, KeyKind, Next};
 
 /// The controllers' file in the directory of an identity.
 pub const CONTROLLER_FILE: &str = "controller.json";
@@ -62,6 +66,12 @@ pub struct ClusterIdentity {
     /// Where the controllers were to be when it was made, as `host:port`: one without data asks there whether the cluster exists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
+    /// What earlier rotations left.
+    #[serde(flatten)]
+    pub history: History,
+    /// The keys of a rotation that is not finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Box<Next>>,
 }
 
 /// What agents hold.
@@ -111,8 +121,6 @@ impl ClusterIdentity {
     ) -> Result<Self, tls::Error> {
         let cluster_id = format!("{:032x}", entropy.u128());
         let authority = tls::Authority::generate(&format!("berth {cluster_id}"))?;
-        let mut sealing_key = [0; 32];
-        entropy.fill(&mut sealing_key);
         Ok(Self {
             cluster_id,
             authority,
@@ -122,8 +130,10 @@ impl ClusterIdentity {
             peer_key: AccessKey::generate(Role::Peer, entropy),
             agent_key: AccessKey::generate(Role::Agent, entropy),
             admin_key: AccessKey::generate(Role::Admin, entropy),
-            sealing_key_hex: sealing_key.iter().map(|byte| format!("{byte:02x}")).collect(),
+            sealing_key_hex: sealing_key(entropy),
             endpoints: Vec::new(),
+            history: History::default(),
+            next: None,
         })
     }
 
@@ -147,12 +157,46 @@ impl ClusterIdentity {
             file::write("controller", &path, self)?;
             self.clone()
         };
-        file::write("agent", &directory.join(AGENT_FILE), &identity.agent())?;
-        file::write("proxy", &directory.join(PROXY_FILE), &identity.proxy())?;
-        file::write("admin", &directory.join(ADMIN_FILE), &identity.admin())?;
-        file::replace(&directory.join(CA_FILE), identity.authority.certificate_pem.as_bytes())?;
+        identity.write_derived(directory)?;
         drop(lock);
         Ok(identity)
+    }
+
+    /// Changes the identity in `directory` and rewrites the other files. If `change` fails, nothing is written.
+    pub fn update<E>(
+        directory: &Path,
+        change: impl FnOnce(Self) -> Result<Self, E>,
+    ) -> Result<Result<Self, E>, Error> {
+        let _lock = file::lock(directory)?;
+        let path = directory.join(CONTROLLER_FILE);
+        let changed = change(Self::load(&path)?);
+        if let Ok(identity) = &changed {
+            file::write("controller", &path, identity)?;
+            identity.write_derived(directory)?;
+        }
+        Ok(changed)
+    }
+
+    /// During a rotation these files trust both CAs. They get the new access keys once the controllers accept them.
+    fn write_derived(&self, directory: &Path) -> Result<(), Error> {
+        let keys = self.next.as_ref().filter(|next| next.is_started).map_or(self, |next| &next.identity);
+        let ca_pem = || self.trusted_ca_pem();
+        file::write(
+            "agent",
+            &directory.join(AGENT_FILE),
+            &AgentIdentity { ca_pem: ca_pem(), ..keys.agent() },
+        )?;
+        file::write(
+            "proxy",
+            &directory.join(PROXY_FILE),
+            &ProxyIdentity { ca_pem: ca_pem(), ..keys.proxy() },
+        )?;
+        file::write(
+            "admin",
+            &directory.join(ADMIN_FILE),
+            &AdminIdentity { ca_pem: ca_pem(), ..keys.admin() },
+        )?;
+        file::replace(&directory.join(CA_FILE), ca_pem().as_bytes())
     }
 
     /// What agents are given of it.
@@ -164,9 +208,10 @@ impl ClusterIdentity {
         }
     }
 
-    /// With which proxies call controllers. It follows from the sealing key, so that installations of before there were proxies have it too.
+    /// With which proxies call controllers. Until the first rotation it is derived from the sealing key.
     pub fn proxy_key(&self) -> AccessKey {
-        AccessKey::derive(Role::Proxy, &self.sealing_key_hex)
+        let derived = || AccessKey::derive(Role::Proxy, &self.sealing_key_hex);
+        self.history.proxy_key.clone().unwrap_or_else(derived)
     }
 
     /// What proxies are given of it.
@@ -231,6 +276,17 @@ impl AdminIdentity {
     pub fn load(path: &Path) -> Result<Self, Error> {
         file::read("admin", path)
     }
+}
+
+fn sealing_key(entropy: &Entropy) -> String {
+    let mut key = [0; 32];
+    entropy.fill(&mut key);
+    hex(&key)
+}
+
+/// Lower-case hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub mod backup;
 pub mod bucket;
 pub mod clock;
 pub mod config;
+pub mod credential;
 pub mod entropy;
 pub mod files;
 pub mod identity;

@@ -17,11 +17,20 @@ use rcgen::{
 };
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::pki_types::{CertificateDer, pem};
+use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 
-use crate::net::Protocol;
+mod pin;
+mod server;
+mod trust;
+
+pub use pin::Pin;
+pub use server::ServerCertificate;
+pub use trust::Trust;
+
+/// A client whose CA is up to this many rotations old still verifies a controller. webpki follows at most six intermediates.
+const CROSS_CERTIFICATES: usize = 4;
 
 /// The name that every certificate of a cluster carries and every client checks.
 pub const SERVER_NAME: &str = "berth";
@@ -42,12 +51,15 @@ pub struct Authority {
     pub certificate_pem: String,
     /// What certificates are signed with. Secret.
     pub key_pem: String,
+    /// This CA signed by its predecessor, that one by its own, and so on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cross_certificates: Vec<String>,
 }
 
 /// A server's certificate and its key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// The certificate, signed by the cluster's authority.
+    /// The certificate, followed by its chain.
     pub certificate_pem: String,
     /// Its key. Secret.
     pub key_pem: String,
@@ -99,6 +111,15 @@ pub enum Error {
 impl Authority {
     /// A new authority with a key of its own.
     pub fn generate(common_name: &str) -> Result<Self, Error> {
+        Self::create(common_name, None)
+    }
+
+    /// A CA to replace this one. Clients that trust only this one can verify what the new one issues.
+    pub fn successor(&self, common_name: &str) -> Result<Self, Error> {
+        Self::create(common_name, Some(self))
+    }
+
+    fn create(common_name: &str, predecessor: Option<&Self>) -> Result<Self, Error> {
         let failed = |source| Error::Generate { common_name: common_name.to_owned(), source };
         let key = KeyPair::generate().map_err(failed)?;
         let mut params = CertificateParams::default();
@@ -106,7 +127,21 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key).map_err(failed)?;
-        Ok(Self { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        let mut cross_certificates = Vec::new();
+        if let Some(predecessor) = predecessor {
+            // Later CAs will be below this one in a chain.
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            params.use_authority_key_identifier_extension = true;
+            let issuer = predecessor.issuer().map_err(failed)?;
+            cross_certificates.push(params.signed_by(&key, &issuer).map_err(failed)?.pem());
+            cross_certificates.extend(predecessor.cross_certificates.iter().cloned());
+            cross_certificates.truncate(CROSS_CERTIFICATES);
+        }
+        Ok(Self { certificate_pem: certificate.pem(), key_pem: key.serialize_pem(), cross_certificates })
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, KeyPair>, rcgen::Error> {
+        Issuer::from_ca_cert_pem(&self.certificate_pem, KeyPair::from_pem(&self.key_pem)?)
     }
 
     /// A server certificate with a new key for `names`, each a DNS name or an IP address, and for [`SERVER_NAME`].
@@ -133,7 +168,7 @@ impl Authority {
         names: Vec<String>,
         uses: Vec<ExtendedKeyUsagePurpose>,
     ) -> Result<Certificate, rcgen::Error> {
-        let issuer = Issuer::from_ca_cert_pem(&self.certificate_pem, KeyPair::from_pem(&self.key_pem)?)?;
+        let issuer = self.issuer()?;
         let key = KeyPair::generate()?;
         let own = names.first().cloned().unwrap_or_default();
         let mut params = CertificateParams::new(names)?;
@@ -142,7 +177,8 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses;
         let certificate = params.signed_by(&key, &issuer)?;
-        Ok(Certificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        let certificate_pem = certificate.pem() + &self.cross_certificates.concat();
+        Ok(Certificate { certificate_pem, key_pem: key.serialize_pem() })
     }
 }
 
@@ -158,25 +194,6 @@ impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Certificate").finish_non_exhaustive()
     }
-}
-
-/// What a server needs to accept TLS.
-pub(crate) fn server_config(certificate: &Certificate, protocol: Protocol) -> Result<ServerConfig, Error> {
-    const CERTIFICATE: &str = "the server's certificate";
-    const KEY: &str = "the server's key";
-    let chain = parse(CERTIFICATE, &certificate.certificate_pem)?;
-    let key = PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())
-        .map_err(|source| Error::Pem { what: KEY, source })?;
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()
-        .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-        .map_err(|source| Error::Rejected { what: CERTIFICATE, source })?;
-    let spoken = match protocol {
-        Protocol::Http2 => ALPN_H2,
-        Protocol::Http1 => ALPN_HTTP1,
-    };
-    config.alpn_protocols = vec![spoken.to_vec()];
-    Ok(config)
 }
 
 /// What a client needs to check that a server belongs to the cluster of the authority `ca_pem`.
@@ -236,7 +253,7 @@ mod tests {
         let authority = Authority::generate("berth test").unwrap();
         let names = ["controller-1.example.org", "10.0.0.7", "fd00::7", "berth"].map(str::to_owned);
         let certificate = authority.issue(&names).unwrap();
-        server_config(&certificate, Protocol::Http2).unwrap();
+        ServerCertificate::new(&certificate).unwrap();
         client_config(&authority.certificate_pem).unwrap();
     }
 

@@ -4,6 +4,7 @@
 //! that the token names, and verifies. The secret never travels. A token is a JWT signed with HMAC-SHA256, sent
 //! as the metadata `authorization: Bearer <token>`.
 
+mod host_key;
 pub mod proof;
 mod signer;
 
@@ -15,7 +16,8 @@ use tonic::metadata::MetadataMap;
 
 use crate::entropy::Entropy;
 
-pub use signer::Signer;
+pub use host_key::{HostKey, verify_host};
+pub use signer::{Key, Signer};
 
 /// The metadata that a token travels in.
 pub const METADATA: &str = "authorization";
@@ -92,14 +94,7 @@ pub enum Error {
 
 /// A token of `access_key_id`, valid from now for `ttl`.
 pub fn sign(access_key_id: &str, secret: &str, now_unix_ms: i64, ttl: Duration) -> String {
-    let now = now_unix_ms.div_euclid(1_000);
-    let claims = Claims {
-        access_key_id: access_key_id.to_owned(),
-        issued_at: now,
-        not_before: now,
-        expires_at: now.saturating_add(seconds(ttl)),
-        id: format!("{:032x}", Entropy::system().u128()),
-    };
+    let claims = claims(access_key_id, now_unix_ms, ttl);
     let key = EncodingKey::from_secret(secret.as_bytes());
     jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key)
         .expect("an HMAC takes any key and any text")
@@ -115,7 +110,21 @@ pub fn access_key_id(token: &str) -> Result<String, Error> {
 pub fn verify(token: &str, secret: &str, now_unix_ms: i64) -> Result<Claims, Error> {
     let key = DecodingKey::from_secret(secret.as_bytes());
     let decoded = jsonwebtoken::decode::<Claims>(token, &key, &signature_only());
-    let claims = decoded.map_err(|error| refusal(&error))?.claims;
+    check_times(decoded.map_err(|error| refusal(&error))?.claims, now_unix_ms)
+}
+
+fn claims(access_key_id: &str, now_unix_ms: i64, ttl: Duration) -> Claims {
+    let now = now_unix_ms.div_euclid(1_000);
+    Claims {
+        access_key_id: access_key_id.to_owned(),
+        issued_at: now,
+        not_before: now,
+        expires_at: now.saturating_add(seconds(ttl)),
+        id: format!("{:032x}", Entropy::system().u128()),
+    }
+}
+
+fn check_times(claims: Claims, now_unix_ms: i64) -> Result<Claims, Error> {
     let (now, leeway) = (now_unix_ms.div_euclid(1_000), seconds(LEEWAY));
     if now.saturating_sub(leeway) >= claims.expires_at {
         return Err(Error::Expired { expired_s: now.saturating_sub(claims.expires_at) });

@@ -134,6 +134,11 @@ pub mod scheduler {
     version!(v1, "berth.scheduler.v1");
 }
 
+/// Join tokens, host credentials and key rotation.
+pub mod host {
+    version!(v1, "berth.host.v1");
+}
+
 /// Persistent volumes.
 pub mod volume {
     version!(v1, "berth.volume.v1");

@@ -9,7 +9,7 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "berth-proxy", version)]
 pub struct Config {
-    /// Path to the `proxy.json` created by `berth init`.
+    /// Path to the `proxy.json` created by `berth join` or `berth init`.
     #[arg(long, env = "BERTH_PROXY_IDENTITY")]
     pub identity: PathBuf,
     /// Controller addresses; the proxy connects to any one of them.

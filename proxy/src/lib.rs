@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use berth_process::clock::Clock;
+use berth_process::credential::Credential;
 use berth_process::entropy::Entropy;
-use berth_process::identity::ProxyIdentity;
+use berth_process::identity::Component;
 use berth_process::net::{self, Listen as _};
 use berth_process::ops::{self, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
-use berth_process::token::Signer;
 
 mod balancing;
 pub mod config;
@@ -50,13 +50,14 @@ use transport::socket_store::Sockets;
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
-    let identity = ProxyIdentity::load(&config.identity).context("load the identity")?;
+    let credential = Credential::open(Component::Proxy, &config.identity, &config.data_dir, Clock::system())
+        .context("load the identity")?;
     let readiness = Readiness::new();
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
     let ops_address = listen.local_addr().context("read the address of the metrics port")?;
     let threads = Threads::start().context("start the threads that serve clients")?;
     let traffic = Traffic::new(shutdown.child(), threads, Sockets::from_environment());
-    liveness::start(&traffic, identity.cluster_id.clone(), config.region.clone(), &shutdown);
+    liveness::start(&traffic, credential.cluster_id().to_owned(), config.region.clone(), &shutdown);
     let registry = metrics::registry(traffic.clone());
     let (scope, ready) = (shutdown.clone(), readiness.clone());
     shutdown.spawn(
@@ -69,10 +70,9 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         traffic.serve(&table);
         readiness.set_ready(true, "serving the cached configuration");
     }
-    let (key, clock, entropy) = (&identity.proxy_key, Clock::system(), Entropy::system());
-    let signer = Signer::new(&*key.access_key_id, &*key.secret_access_key, clock);
-    let signer = signer.in_region(config.region.as_deref());
-    let connector = control::connector::new(&identity.ca_pem).context("read the CA certificate")?;
+    let (signer, entropy) = (credential.signer().in_region(config.region.as_deref()), Entropy::system());
+    let connector = control::connector::new(credential.trust());
+    control::credential::maintain(credential, &shutdown);
     let host_name = if config.host_name.is_empty() { own_name() } else { config.host_name };
     let proxy_id = format!("{:032x}", entropy.u128());
     shutdown.spawn(

@@ -13,10 +13,9 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::Role;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
-use berth_process::identity::{AccessKey, ClusterIdentity};
+use berth_process::identity::ClusterIdentity;
 use berth_process::token;
 use http::HeaderMap;
 use tonic::Status;
@@ -24,10 +23,12 @@ use tonic::Status;
 use super::Consensus;
 use super::error::{Error, Unauthenticated};
 use crate::error::Unavailable;
+use crate::keyring::Keyring;
 use crate::limits::UNKNOWN_CREDENTIAL;
 
 mod access;
 pub(crate) mod grant;
+pub(crate) mod host;
 pub(crate) mod oidc;
 mod principal;
 mod seal;
@@ -44,8 +45,7 @@ use verified::Verified;
 pub(crate) struct Authenticator {
     consensus: Arc<dyn Consensus>,
     sealing_key: SealingKey,
-    peer_key: AccessKey,
-    proxy_key: AccessKey,
+    keyring: Keyring,
     clock: Clock,
     verified: Verified,
 }
@@ -67,9 +67,15 @@ impl Authenticator {
         identity: &ClusterIdentity,
         clock: Clock,
     ) -> Result<Self, NotASealingKey> {
-        let sealing_key = SealingKey::from_hex(&identity.sealing_key_hex)?;
-        let (peer_key, proxy_key) = (identity.peer_key.clone(), identity.proxy_key());
-        Ok(Self { consensus, sealing_key, peer_key, proxy_key, clock, verified: Verified::default() })
+        let views = Arc::clone(&consensus);
+        let sealing_key = SealingKey::of(identity, move || views.view())?;
+        Ok(Self {
+            consensus,
+            sealing_key,
+            keyring: Keyring::new(identity),
+            clock,
+            verified: Verified::default(),
+        })
     }
 
     /// Runs `authenticate`, and once more on the current state if it does not know the credential. Another controller
@@ -109,7 +115,7 @@ impl Authenticator {
         }
         let Some(token) = session else {
             let key = principal::usable_key(id, &view, now)?;
-            let secret = self.sealing_key.unseal(id, &key.sealed_secret);
+            let secret = self.sealing_key.unseal_stored(id, &key.sealed_secret);
             let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.to_owned()))?;
             return Ok(Held { secret, principal: Principal::of_stored(key, &view) });
         };
@@ -133,12 +139,15 @@ impl Authenticator {
 
     /// Decrypts what [`Self::seal`] made. `None` when it was made with another key or for something else.
     pub(crate) fn unseal(&self, id: &str, sealed: &[u8]) -> Option<String> {
-        self.sealing_key.unseal(id, sealed)
+        self.sealing_key.unseal_stored(id, sealed)
     }
 
     /// Who signed a token.
     pub(crate) fn principal(&self, token: &str) -> Result<Principal, Error> {
         let id = token::access_key_id(token).map_err(Unauthenticated::from)?;
+        if let Some(host) = self.host(&id, token) {
+            return host;
+        }
         let view = self.consensus.view();
         let now_unix_ms = self.clock.unix_ms();
         let known = view.access_key(&id);
@@ -151,7 +160,7 @@ impl Authenticator {
         if let Some(principal) = self.verified.recall(token, &key.sealed_secret, now_unix_ms) {
             return Ok(principal);
         }
-        let secret = self.sealing_key.unseal(&id, &key.sealed_secret);
+        let secret = self.sealing_key.unseal_stored(&id, &key.sealed_secret);
         let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.clone()))?;
         let claims = token::verify(token, &secret, now_unix_ms).map_err(Unauthenticated::from)?;
         let principal = Principal::of_stored(key, &view);
@@ -162,7 +171,7 @@ impl Authenticator {
 
     /// A key that the state does not have: that of the controllers, that of the proxies, or nobody's.
     fn peer(&self, id: &str, token: &str, stateless: bool, now_unix_ms: i64) -> Result<Principal, Error> {
-        for (key, role) in [(&self.peer_key, Role::Peer), (&self.proxy_key, Role::Proxy)] {
+        for (key, role) in self.keyring.file_keys() {
             if id == key.access_key_id {
                 token::verify(token, &key.secret_access_key, now_unix_ms).map_err(Unauthenticated::from)?;
                 return Ok(Principal::of_key(id, role));

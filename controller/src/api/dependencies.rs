@@ -5,6 +5,7 @@ use berth_model::core::id::{InstanceId, Revision};
 use berth_model::state::View;
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
+use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use futures::stream::BoxStream;
 use tokio::sync::{mpsc, watch};
@@ -58,6 +59,11 @@ pub struct Basis {
 pub trait Membership: Send + Sync + 'static {
     /// All of them, as this controller knows them.
     async fn controllers(&self) -> Result<Vec<admin::Controller>, Unavailable>;
+
+    /// The keys of every controller, given those of this one.
+    async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
+        vec![own]
+    }
 
     /// Takes one out for good.
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError>;

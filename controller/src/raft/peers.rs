@@ -77,6 +77,11 @@ impl Peers {
         Self { connector, signer, silence_max, state: Arc::default() }
     }
 
+    /// Signs the calls of all clients.
+    pub(super) fn signer(&self) -> &Signer {
+        &self.signer
+    }
+
     /// A client of the controller at `address`.
     pub(super) fn client(&self, address: &str) -> PeerClient {
         let mut state = self.state.lock();

@@ -12,6 +12,7 @@ use berth_proto::admin::v1::{
     RemoveControllerRequest, RemoveControllerResponse,
 };
 use berth_proto::agent::v1::{OpenLogs, ReadUsage, TaskSamples, Usage};
+use berth_proto::host::v1::{ControllerKeys, DescribeKeyRotationRequest};
 use berth_proto::peer::v1::open_conduit_request::Message;
 use berth_proto::peer::v1::peers_server::{Peers, PeersServer};
 use berth_proto::peer::v1::{
@@ -41,6 +42,7 @@ use super::read_index::Index;
 use super::sessions::{AuditStore, LogStream, Sessions};
 use super::submit::{Answer, Refusal};
 use crate::conduit::Outputs;
+use crate::keyring::Keyring;
 use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
 use crate::line::{self, Line};
 use crate::samples::News;
@@ -49,6 +51,7 @@ use crate::samples::News;
 pub struct PeerService {
     consensus: Consensus,
     sessions: Arc<dyn Sessions>,
+    keyring: Option<Keyring>,
 }
 
 // === impl PeerService ===
@@ -56,7 +59,16 @@ pub struct PeerService {
 impl PeerService {
     /// The service, with its bounds, ready to be added to the routes.
     pub fn server(consensus: Consensus, sessions: Arc<dyn Sessions>) -> PeersServer<Self> {
-        PeersServer::new(Self { consensus, sessions })
+        Self::with_keyring(consensus, sessions, None)
+    }
+
+    /// The same, accepting the peer keys of all generations in `keyring`.
+    pub fn with_keyring(
+        consensus: Consensus,
+        sessions: Arc<dyn Sessions>,
+        keyring: Option<Keyring>,
+    ) -> PeersServer<Self> {
+        PeersServer::new(Self { consensus, sessions, keyring })
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
             .max_encoding_message_size(PEER_MESSAGE_BYTES)
     }
@@ -75,15 +87,14 @@ impl PeerService {
     }
 
     fn authenticate<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let (key, now_unix_ms) = (self.consensus.peer_key(), self.consensus.clock().unix_ms());
         let token = token::bearer(request.metadata()).map_err(|error| unauthenticated(&error))?;
-        let claims = token::verify(token, &key.secret_access_key, now_unix_ms)
-            .map_err(|error| unauthenticated(&error))?;
-        if claims.access_key_id == key.access_key_id {
-            Ok(())
-        } else {
-            Err(unauthenticated(&token::Error::Signature))
-        }
+        let id = token::access_key_id(token).map_err(|error| unauthenticated(&error))?;
+        let accepted = self.keyring.iter().flat_map(|keyring| keyring.identity().accepted());
+        let mut keys = accepted.map(|keys| &keys.peer_key).chain([self.consensus.peer_key()]);
+        let key = keys.find(|key| key.access_key_id == id).ok_or(token::Error::Signature);
+        let now_unix_ms = self.consensus.clock().unix_ms();
+        let verified = key.and_then(|key| token::verify(token, &key.secret_access_key, now_unix_ms));
+        verified.map(drop).map_err(|error| unauthenticated(&error))
     }
 
     async fn submit(&self, envelope: Bytes, term: Option<u64>) -> Answer {
@@ -284,6 +295,15 @@ impl Peers for PeerService {
     ) -> Result<Response<EndConduitResponse>, Status> {
         let id = self.open(request)?.request_id;
         Ok(Response::new(EndConduitResponse { ended: self.sessions.end_conduit(&id) }))
+    }
+
+    async fn describe_keys(
+        &self,
+        request: Request<DescribeKeyRotationRequest>,
+    ) -> Result<Response<ControllerKeys>, Status> {
+        self.open(request)?;
+        let keys = self.keyring.as_ref().map(|keyring| keyring.describe(&self.consensus.view()));
+        Ok(Response::new(keys.unwrap_or_default()))
     }
 
     async fn has_channel(

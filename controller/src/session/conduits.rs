@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::core::id::InstanceId;
+use berth_process::token::proof::Proven;
 use berth_proto::agent::v1 as pb;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
@@ -45,6 +46,7 @@ pub struct Conduits {
 struct Open {
     /// Taken by the agent's call.
     waiting: Option<Waiting>,
+    instance: InstanceId,
     end: CancellationToken,
 }
 
@@ -102,7 +104,7 @@ impl Conduits {
                 return Err(OpenError::TooMany);
             }
             let waiting = Some(Waiting { input, output: sender });
-            open.insert(request_id.clone(), Open { waiting, end: end.clone() });
+            open.insert(request_id.clone(), Open { waiting, instance, end: end.clone() });
         }
         let forget = Forget { request_id, conduits: self.clone() };
         let message = pb::controller_message::Message::OpenConduit(request);
@@ -126,15 +128,23 @@ impl Conduits {
         found.map(|(_, open)| open.end.cancel()).count() > 0
     }
 
+    /// Ends all conduits to an instance.
+    pub(super) fn end_of_instance(&self, instance: InstanceId) {
+        self.open.lock().values().filter(|open| open.instance == instance).for_each(|open| open.end.cancel());
+    }
+
     /// Takes the call of an agent: what goes to it, and the work of passing on what comes from it until either side ends.
     pub(super) async fn attach(
         &self,
+        proven: Proven,
         mut outputs: Streaming<pb::ConduitOutput>,
     ) -> Result<(mpsc::Receiver<pb::ConduitInput>, impl Future<Output = ()> + use<>), Status> {
         let first = outputs.message().await?;
         let first = first
             .ok_or_else(|| Status::invalid_argument("the first message must identify the exec stream"))?;
-        let waiting = self.open.lock().get_mut(&first.request_id).and_then(|open| open.waiting.take());
+        let is_own = |open: &&mut Open| proven.check(&open.instance.to_string()).is_ok();
+        let waiting =
+            self.open.lock().get_mut(&first.request_id).filter(is_own).and_then(|open| open.waiting.take());
         let Some(Waiting { input, output }) = waiting else {
             return Err(Status::not_found("the client of this exec stream has disconnected"));
         };

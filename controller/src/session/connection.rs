@@ -28,6 +28,8 @@ pub(super) struct Place {
     pub(super) region: Option<Region>,
     /// The instance.
     pub(super) instance: InstanceId,
+    /// What the agent authenticated with.
+    pub(super) credential: HostCredential,
 }
 
 /// The owner of one session's state.
@@ -35,6 +37,7 @@ pub(super) struct Connection {
     sessions: Sessions,
     region: Option<Region>,
     instance: InstanceId,
+    credential: HostCredential,
     end: CancellationToken,
     manifest_changed: Arc<Notify>,
     directory: watch::Receiver<Directory>,
@@ -58,7 +61,7 @@ pub(super) type End = &'static str;
 impl Connection {
     pub(super) fn new(
         sessions: Sessions,
-        Place { region, instance }: Place,
+        Place { region, instance, credential }: Place,
         end: CancellationToken,
         manifest_changed: Arc<Notify>,
         outbound: mpsc::Sender<pb::ControllerMessage>,
@@ -71,6 +74,7 @@ impl Connection {
             sessions,
             region,
             instance,
+            credential,
             end,
             manifest_changed,
             directory,
@@ -164,6 +168,7 @@ impl Connection {
 
     async fn receive(&mut self, message: pb::AgentMessage) -> Result<(), End> {
         use agent_message::Message;
+        self.check_credential().await?;
         match message.message {
             Some(Message::Reports(reports)) => {
                 self.gathering.add(reports.sequence, &reports.tasks);
@@ -344,7 +349,21 @@ impl Connection {
         }
     }
 
+    /// Checked for every message in either direction, so a revocation ends the session within one heartbeat.
+    async fn check_credential(&mut self) -> Result<(), End> {
+        let whole = self.sessions.view(None);
+        if self.credential.check_instance(self.instance, &whole).is_ok() {
+            return Ok(());
+        }
+        self.sessions.conduits.end_of_instance(self.instance);
+        if whole.hosts().is_revoked(self.instance) {
+            self.note_end().await;
+        }
+        Err("its credential is no longer accepted")
+    }
+
     async fn send(&mut self, message: controller_message::Message) -> Result<(), End> {
+        self.check_credential().await?;
         let message = pb::ControllerMessage { message: Some(message) };
         self.outbound
             .send_timeout(message, SEND_TIMEOUT)

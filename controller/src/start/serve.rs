@@ -52,12 +52,12 @@ pub(super) fn serve_ops(listen: net::TcpListen, metrics: Metrics, readiness: Rea
 pub(super) fn serve_aws(
     listen: net::TcpListen,
     routes: Routes,
-    certificate: Option<tls::Certificate>,
+    certificate: Option<tls::ServerCertificate>,
     shutdown: &Shutdown,
 ) {
     let serving = shutdown.clone();
     shutdown.spawn("aws", OnError::Shutdown, async move {
-        net::serve_as(Protocol::Http1, routes, listen, certificate.as_ref(), &serving).await
+        net::serve_with(Protocol::Http1, routes, listen, certificate, &serving).await
     });
 }
 

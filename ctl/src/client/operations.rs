@@ -108,6 +108,8 @@ macro_rules! streams {
     )* };
 }
 
+mod host;
+
 fn safe<R>(_: &R) -> Repeat {
     Repeat::Safe
 }

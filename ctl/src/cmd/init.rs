@@ -24,9 +24,9 @@ Examples:
   berth init --endpoint c1:7400,c2:7400,c3:7400
   berth init --dir ./prod --endpoint c1:7400 --profile prod
 
-Then, on the first controller's host and on each host that is to run tasks:
+Then start the first controller, and print the command that adds a host:
   berth-controller --identity controller.json --data-dir DIR --advertise c1:7400 --bootstrap
-  berth-agent --identity agent.json --data-dir DIR --controllers c1:7400,c2:7400,c3:7400")]
+  berth join-token create")]
 pub(crate) struct Init {
     /// Output directory [default: ~/.config/berth, or $BERTH_HOME]
     #[arg(long, value_name = "DIR")]
@@ -132,6 +132,7 @@ Profile `{profile}` talks to {endpoints}.
 Start the first controller, then an agent on each host:
   berth-controller --identity {directory}/{CONTROLLER_FILE} --data-dir DIR --advertise {first} --bootstrap
   berth-agent --identity {directory}/{AGENT_FILE} --controllers {all} --data-dir DIR
+To give a host its own credential instead, run the command that `berth join-token create` prints.
 ",
             id = self.cluster_id,
             profile = self.profile,

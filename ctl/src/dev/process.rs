@@ -20,7 +20,7 @@ const LOOKS: u32 = 10;
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Where another program of Berth's is: beside this one, else in the path.
-pub(super) fn find(program: &str) -> Result<PathBuf, Failure> {
+pub(crate) fn find(program: &str) -> Result<PathBuf, Failure> {
     let own = std::env::current_exe().unwrap_or_default();
     let own_folder = own.parent().unwrap_or_else(|| Path::new("/"));
     find_in(program, own_folder, &std::env::var_os("PATH").unwrap_or_default())
@@ -50,7 +50,7 @@ pub(super) fn remove_task_network() {
 }
 
 /// Starts a process in a group of its own, so that Ctrl-C at the terminal does not reach it, and returns its id.
-pub(super) fn start(binary: &Path, arguments: &[String], log: &Path) -> Result<u32, Failure> {
+pub(crate) fn start(binary: &Path, arguments: &[String], log: &Path) -> Result<u32, Failure> {
     let starting = || format!("starting {}", binary.display());
     let log = File::options().create(true).append(true).open(log).or_usage(starting)?;
     let errors = log.try_clone().or_usage(starting)?;
@@ -99,7 +99,7 @@ fn look(pid: u32, data_dir: &Path) -> Seen {
 }
 
 /// Asks a process to end, and makes it when it has not in time.
-pub(super) async fn stop(pid: u32, data_dir: &Path, patience: Duration) {
+pub(crate) async fn stop(pid: u32, data_dir: &Path, patience: Duration) {
     if !is_running(pid, data_dir) {
         return;
     }
@@ -124,7 +124,7 @@ fn signal(pid: u32, name: &str) {
 }
 
 /// The last lines of a log.
-pub(super) fn tail(log: &Path, lines: usize) -> String {
+pub(crate) fn tail(log: &Path, lines: usize) -> String {
     const ENOUGH_BYTES: u64 = 8 * 1024;
     let read = || -> std::io::Result<String> {
         let mut file = File::open(log)?;

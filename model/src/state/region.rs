@@ -114,6 +114,7 @@ impl State {
             restored_at: _,
             scope: _,
             keys: _,
+            hosts: _,
             region: _,
             regions: _,
             index: _,

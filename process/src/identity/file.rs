@@ -74,7 +74,7 @@ struct Document<'a, T> {
     identity: &'a T,
 }
 
-pub(super) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Result<T, Error> {
+pub(crate) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Result<T, Error> {
     let text = fs::read(path).map_err(failed("read", path))?;
     let malformed = |source| Error::Malformed { path: path.to_owned(), kind, source };
     let header: Header = serde_json::from_slice(&text).map_err(malformed)?;
@@ -87,7 +87,7 @@ pub(super) fn read<T: DeserializeOwned>(kind: &'static str, path: &Path) -> Resu
     serde_json::from_slice(&text).map_err(malformed)
 }
 
-pub(super) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T) -> Result<(), Error> {
+pub(crate) fn write<T: Serialize>(kind: &'static str, path: &Path, identity: &T) -> Result<(), Error> {
     let document = Document { version: VERSION, kind, identity };
     let mut text = serde_json::to_vec_pretty(&document).expect("strings and structs are JSON");
     text.push(b'\n');
@@ -111,6 +111,10 @@ pub(super) fn lock(directory: &Path) -> Result<File, Error> {
     let opened = File::open(directory).map_err(failed("open", directory))?;
     opened.lock().map_err(failed("lock", directory))?;
     Ok(opened)
+}
+
+pub(crate) fn create_directory(directory: &Path) -> Result<(), Error> {
+    fs::create_dir_all(directory).map_err(failed("create", directory))
 }
 
 pub(super) fn exists(path: &Path) -> Result<bool, Error> {

@@ -29,6 +29,8 @@ pub enum Role {
     Admin,
     /// A proxy: `BKT…`.
     Proxy,
+    /// A join token, which has the same form: `BKJ…`.
+    Join,
 }
 
 /// The letters of RFC 4648 base 32, which AWS uses too: no 0, 1, 8 or 9 to take for a letter.
@@ -87,6 +89,7 @@ impl Role {
             Self::Agent => 'A',
             Self::Admin => 'U',
             Self::Proxy => 'T',
+            Self::Join => 'J',
         }
     }
 }

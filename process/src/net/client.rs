@@ -53,6 +53,14 @@ impl Connector {
         }))
     }
 
+    /// Connects over TCP and TLS to the servers that `trust` accepts at that moment.
+    pub fn trusting(trust: tls::Trust) -> Self {
+        Self::custom(Arc::new(move |address| {
+            let tls = TlsConnector::from(trust.config());
+            async move { open(&address, Some(&tls)).await }.boxed()
+        }))
+    }
+
     /// Connects by `dial`, without TLS: for simulated networks.
     pub fn custom(dial: Dial) -> Self {
         Self(dial)

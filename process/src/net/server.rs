@@ -104,12 +104,23 @@ pub async fn serve(
 pub async fn serve_as(
     protocol: Protocol,
     routes: Routes,
-    mut listen: impl Listen,
+    listen: impl Listen,
     tls: Option<&tls::Certificate>,
     shutdown: &Shutdown,
 ) -> Result<(), Error> {
-    let tls =
-        tls.map(|certificate| tls::server_config(certificate, protocol)).transpose().map_err(Error::Tls)?;
+    let tls = tls.map(tls::ServerCertificate::new).transpose().map_err(Error::Tls)?;
+    serve_with(protocol, routes, listen, tls, shutdown).await
+}
+
+/// As [`serve_as`], with a certificate that can be replaced meanwhile.
+pub async fn serve_with(
+    protocol: Protocol,
+    routes: Routes,
+    mut listen: impl Listen,
+    tls: Option<tls::ServerCertificate>,
+    shutdown: &Shutdown,
+) -> Result<(), Error> {
+    let tls = tls.map(|certificate| certificate.config(protocol)).transpose().map_err(Error::Tls)?;
     let server = Arc::new(Server {
         routes: routes.prepare(),
         protocol,

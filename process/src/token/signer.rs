@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use super::proof::{self, Proof};
-use super::{METADATA, SCHEME, sign};
+use super::{HostKey, METADATA, SCHEME, sign};
 use crate::clock::Clock;
 use crate::{region, telemetry};
 
@@ -21,13 +22,28 @@ const LIFE: Duration = super::MAX_LIFETIME;
 /// its life is over. Clones share it.
 #[derive(Clone)]
 pub struct Signer {
-    access_key_id: String,
-    secret: String,
     clock: Clock,
     region: Option<MetadataValue<Ascii>>,
     proof: Option<MetadataValue<Ascii>>,
     session: Option<MetadataValue<Ascii>>,
-    current: Arc<Mutex<Option<Signed>>>,
+    current: Arc<Mutex<Current>>,
+    /// The controller with which the credential should be refreshed.
+    refresh: Arc<watch::Sender<Option<String>>>,
+}
+
+/// What tokens are signed with.
+#[derive(Clone)]
+pub enum Key {
+    /// The secret of an access key.
+    Secret(String),
+    /// The private key of a host.
+    Host(HostKey),
+}
+
+struct Current {
+    access_key_id: String,
+    key: Key,
+    signed: Option<Signed>,
 }
 
 struct Signed {
@@ -40,16 +56,30 @@ struct Signed {
 impl Signer {
     /// Signs as `access_key_id` with its secret.
     pub fn new(access_key_id: impl Into<String>, secret: impl Into<String>, clock: Clock) -> Self {
-        let (access_key_id, secret) = (access_key_id.into(), secret.into());
-        Self {
-            access_key_id,
-            secret,
-            clock,
-            region: None,
-            proof: None,
-            session: None,
-            current: Arc::default(),
-        }
+        Self::with_key(access_key_id.into(), Key::Secret(secret.into()), clock)
+    }
+
+    /// Signs as `access_key_id` with either kind of key.
+    pub fn with_key(access_key_id: String, key: Key, clock: Clock) -> Self {
+        let current = Arc::new(Mutex::new(Current { access_key_id, key, signed: None }));
+        Self { clock, region: None, proof: None, session: None, current, refresh: Arc::default() }
+    }
+
+    /// Makes this signer and all its clones use another key.
+    pub fn replace(&self, access_key_id: String, key: Key) {
+        *self.current.lock() = Current { access_key_id, key, signed: None };
+    }
+
+    /// Has the [`Credential`](crate::credential::Credential) behind this signer refreshed at `controller`. Call it when a
+    /// session opens or is rejected.
+    pub fn request_refresh(&self, controller: &str) {
+        self.refresh.send_replace(Some(controller.to_owned()));
+    }
+
+    pub(crate) fn refresh_requests(&self) -> watch::Receiver<Option<String>> {
+        let mut requests = self.refresh.subscribe();
+        requests.mark_changed();
+        requests
     }
 
     /// The same for requests in a region. A name that cannot be one is one that nobody serves.
@@ -79,18 +109,23 @@ impl Signer {
     fn header(&self) -> MetadataValue<Ascii> {
         let now_unix_ms = self.clock.unix_ms();
         let mut current = self.current.lock();
-        match &*current {
+        match &current.signed {
             Some(signed) if signed.is_fresh(now_unix_ms) => signed.header.clone(),
             _ => {
-                let header = self.sign(now_unix_ms);
-                *current = Some(Signed { header: header.clone(), signed_unix_ms: now_unix_ms });
+                let header = current.sign(now_unix_ms);
+                current.signed = Some(Signed { header: header.clone(), signed_unix_ms: now_unix_ms });
                 header
             }
         }
     }
+}
 
+impl Current {
     fn sign(&self, now_unix_ms: i64) -> MetadataValue<Ascii> {
-        let token = sign(&self.access_key_id, &self.secret, now_unix_ms, LIFE);
+        let token = match &self.key {
+            Key::Secret(secret) => sign(&self.access_key_id, secret, now_unix_ms, LIFE),
+            Key::Host(key) => key.sign(&self.access_key_id, now_unix_ms, LIFE),
+        };
         let mut header: MetadataValue<Ascii> =
             format!("{SCHEME}{token}").parse().expect("a JWT is made of letters, digits and dots");
         header.set_sensitive(true);
@@ -119,7 +154,9 @@ impl Interceptor for Signer {
 
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Signer").field("access_key_id", &self.access_key_id).finish_non_exhaustive()
+        f.debug_struct("Signer")
+            .field("access_key_id", &self.current.lock().access_key_id)
+            .finish_non_exhaustive()
     }
 }
 

@@ -17,9 +17,8 @@ use crate::transport::socket::Socket;
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1_500);
 
 /// A connector that trusts the cluster's CA.
-pub(crate) fn new(ca_pem: &str) -> Result<Connector, tls::Error> {
-    let connector = TlsConnector::from(Arc::new(tls::client_config(ca_pem)?));
-    Ok(Connector::custom(Arc::new(move |address| Box::pin(connect(connector.clone(), address)))))
+pub(crate) fn new(trust: tls::Trust) -> Connector {
+    Connector::custom(Arc::new(move |address| Box::pin(connect(TlsConnector::from(trust.config()), address))))
 }
 
 async fn connect(connector: TlsConnector, address: String) -> io::Result<BoxedIo> {

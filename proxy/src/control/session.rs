@@ -62,6 +62,9 @@ impl Session {
                 return;
             }
             info!(controller, error = %chain(&ended), "no controller session; serving the last configuration");
+            if ended.code() == tonic::Code::Unauthenticated {
+                self.signer.request_refresh(controller);
+            }
             if had_table {
                 backoff.reset();
             }
@@ -92,6 +95,7 @@ impl Session {
                 table = tables.message() => match table {
                     Ok(Some(table)) => {
                         if !had_table {
+                            self.signer.request_refresh(controller);
                             info!(controller, "a controller says what to serve");
                         }
                         let table = self.kept.carry_over(table);

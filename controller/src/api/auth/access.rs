@@ -27,7 +27,7 @@ const OPERATIONS_OF_AGENTS: [&str; 2] = [
 
 /// Whether a call needs no principal.
 pub(crate) fn is_open_to_all(path: &str) -> bool {
-    path.starts_with(HEALTH) || path == WEB_IDENTITY
+    path.starts_with(HEALTH) || path == WEB_IDENTITY || path == super::host::JOIN
 }
 
 /// Refuses a call that its caller's role has no business with.
@@ -58,6 +58,9 @@ fn action(path: &str) -> String {
 }
 
 fn may_call(role: Role, path: &str) -> bool {
+    if path == super::host::REFRESH {
+        return matches!(role, Role::Agent | Role::Proxy);
+    }
     match role {
         Role::Peer => path.starts_with(PEERS),
         Role::Agent => {

@@ -176,7 +176,9 @@ fn check_claims(claims: &Claims, view: &View, now: Timestamp) -> Result<(), Erro
 }
 
 fn check_running(task: &TaskRole, view: &View) -> Result<(), Error> {
-    let view = view.in_region(task.region.as_deref().map(Region::new).as_ref());
-    let is_running = task.task_id.parse().is_ok_and(|id| view.task(id).is_some_and(|it| !it.is_stopped()));
+    let region = view.in_region(task.region.as_deref().map(Region::new).as_ref());
+    let found = task.task_id.parse().ok().and_then(|id| region.task(id));
+    // A revoked host has the credentials of its tasks, so these end with it.
+    let is_running = found.is_some_and(|it| !it.is_stopped() && !view.hosts().is_revoked(it.instance));
     if is_running { Ok(()) } else { Err(Unauthenticated::SessionExpired.into()) }
 }

@@ -3,11 +3,18 @@
 
 use std::fmt;
 
+use berth_model::state::View;
 use berth_process::entropy::Entropy;
+use berth_process::identity::ClusterIdentity;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// Seals and unseals secrets.
-pub struct SealingKey(LessSafeKey);
+/// Seals and unseals secrets, with the keys of all generations in the identity file.
+pub struct SealingKey {
+    current: LessSafeKey,
+    /// The prepared key, and whether its rotation has started.
+    next: Option<(LessSafeKey, Box<dyn Fn() -> bool + Send + Sync>)>,
+    retired: Vec<LessSafeKey>,
+}
 
 /// The text is not a sealing key: 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,12 +26,29 @@ pub struct NotASealingKey;
 impl SealingKey {
     /// The key of an identity's `sealing_key_hex`.
     pub fn from_hex(digits: &str) -> Result<Self, NotASealingKey> {
-        let nibble = |digit: char| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        let nibbles: Option<Vec<u8>> = digits.chars().map(nibble).collect();
-        let nibbles = nibbles.filter(|nibbles| nibbles.len() == 64).ok_or(NotASealingKey)?;
-        let bytes: Vec<u8> = nibbles.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).map_err(|_| NotASealingKey)?;
-        Ok(Self(LessSafeKey::new(key)))
+        Ok(Self { current: parse(digits)?, next: None, retired: Vec::new() })
+    }
+
+    /// The keys of an identity. It seals with the generation that the newest `view` names.
+    pub fn of(
+        identity: &ClusterIdentity,
+        view: impl Fn() -> View + Send + Sync + 'static,
+    ) -> Result<Self, NotASealingKey> {
+        let retired = identity.history.retired_sealing_keys.iter().map(|digits| parse(digits));
+        let mut key = Self {
+            retired: retired.collect::<Result<_, _>>()?,
+            ..Self::from_hex(&identity.sealing_key_hex)?
+        };
+        if let Some(next) = identity.prepared() {
+            let generation = next.history.generation;
+            let is_started = move || view().hosts().key_generation >= generation;
+            key.next = Some((parse(&next.sealing_key_hex)?, Box::new(is_started)));
+        }
+        Ok(key)
+    }
+
+    fn active(&self) -> &LessSafeKey {
+        self.next.as_ref().filter(|(_, is_started)| is_started()).map_or(&self.current, |(next, _)| next)
     }
 
     /// Encrypts a secret. The access key's id goes into the seal: a sealed secret moved to another key does not open.
@@ -36,21 +60,46 @@ impl SealingKey {
         entropy.fill(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
         let aad = Aad::from(access_key_id.as_bytes());
-        self.0
+        self.active()
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), aad, &mut sealed)
             .expect("a secret is far shorter than the 256 GiB that the cipher takes");
         [nonce.as_slice(), &sealed].concat()
     }
 
     /// Decrypts what [`Self::seal`] made. `None` when it was made with another key or for another access key, or changed.
+    ///
+    /// Retired keys are not tried, so this is the function for tokens that a caller presents.
     pub fn unseal(&self, access_key_id: &str, sealed: &[u8]) -> Option<String> {
-        let (nonce, ciphertext) = sealed.split_at_checked(NONCE_LEN)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
-        let mut secret = ciphertext.to_vec();
-        let aad = Aad::from(access_key_id.as_bytes());
-        let opened = self.0.open_in_place(nonce, aad, &mut secret).ok()?;
-        String::from_utf8(opened.to_vec()).ok()
+        let next = self.next.iter().map(|(next, _)| next);
+        next.chain([&self.current]).find_map(|key| open(key, access_key_id, sealed))
     }
+
+    /// Decrypts a value from the state. After a restore it may be sealed with a retired key.
+    pub fn unseal_stored(&self, subject: &str, sealed: &[u8]) -> Option<String> {
+        self.unseal(subject, sealed)
+            .or_else(|| self.retired.iter().find_map(|key| open(key, subject, sealed)))
+    }
+
+    /// Whether a value is sealed with the key that seals new values.
+    pub(crate) fn is_current(&self, subject: &str, sealed: &[u8]) -> bool {
+        open(self.active(), subject, sealed).is_some()
+    }
+}
+
+fn parse(digits: &str) -> Result<LessSafeKey, NotASealingKey> {
+    let nibble = |digit: char| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let nibbles: Option<Vec<u8>> = digits.chars().map(nibble).collect();
+    let nibbles = nibbles.filter(|nibbles| nibbles.len() == 64).ok_or(NotASealingKey)?;
+    let bytes: Vec<u8> = nibbles.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    UnboundKey::new(&CHACHA20_POLY1305, &bytes).map(LessSafeKey::new).map_err(|_| NotASealingKey)
+}
+
+fn open(key: &LessSafeKey, subject: &str, sealed: &[u8]) -> Option<String> {
+    let (nonce, ciphertext) = sealed.split_at_checked(NONCE_LEN)?;
+    let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
+    let mut secret = ciphertext.to_vec();
+    let opened = key.open_in_place(nonce, Aad::from(subject.as_bytes()), &mut secret).ok()?;
+    String::from_utf8(opened.to_vec()).ok()
 }
 
 impl fmt::Debug for SealingKey {
@@ -84,6 +133,21 @@ mod tests {
     fn sealing_twice_gives_other_bytes() {
         let entropy = Entropy::seeded(1);
         assert_ne!(key('a').seal("BKU1", "secret", &entropy), key('a').seal("BKU1", "secret", &entropy));
+    }
+
+    #[test]
+    fn a_retired_key_opens_stored_values_and_no_token() {
+        let entropy = Entropy::seeded(1);
+        let old = ClusterIdentity::generate(&entropy, "us-east-1", "000000000000", "aws").unwrap();
+        let prepared = old.prepare(&[berth_process::identity::KeyKind::Sealing], &entropy).unwrap();
+        let of = |identity| SealingKey::of(identity, View::default).unwrap();
+        let sealed = of(&prepared).seal("BKU1", "secret", &entropy);
+        assert!(of(&old).unseal("BKU1", &sealed).is_some(), "the new key seals nothing before the start");
+        let finished = of(prepared.active(1));
+        assert_eq!(finished.unseal("BKU1", &sealed), None);
+        assert_eq!(finished.unseal_stored("BKU1", &sealed).as_deref(), Some("secret"));
+        assert!(!finished.is_current("BKU1", &sealed));
+        assert!(of(&prepared).unseal("BKU1", &finished.seal("BKU1", "secret", &entropy)).is_some());
     }
 
     #[test]

@@ -18,7 +18,10 @@ impl ContainerInstances for Handlers {
         &self,
         request: Request<pb::RegisterContainerInstanceRequest>,
     ) -> Answer<pb::RegisterContainerInstanceResponse> {
-        self.change(request, validate::register, |id, view| {
+        let own = self.own_instance(&request);
+        let register =
+            |request: &_, view: &_, admission: &mut _| own(validate::register(request, view, admission));
+        self.change(request, register, |id, view| {
             let instance = render::instance(view.instance(id).ok_or(GONE)?, view, Include::ECHO);
             Ok(pb::RegisterContainerInstanceResponse { container_instance: Some(instance) })
         })
@@ -87,9 +90,10 @@ impl ContainerInstances for Handlers {
         &self,
         request: Request<pb::DeregisterContainerInstanceRequest>,
     ) -> Answer<pb::DeregisterContainerInstanceResponse> {
+        let own = self.own_instance(&request);
         self.change(
             request,
-            |request, view, _| validate::deregister(request, view),
+            |request, view, _| own(validate::deregister(request, view)),
             |id, view| {
                 let instance = render::instance(view.instance(id).ok_or(GONE)?, view, Include::ECHO);
                 Ok(pb::DeregisterContainerInstanceResponse { container_instance: Some(instance) })

@@ -121,6 +121,7 @@ impl Controller {
             entropy,
             policy: berth_model::plan::Policy::default(),
             calls_per_key: 1_000,
+            host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
             addressing: berth_model::ec2::network::Addressing::DEFAULT,
             web: PROVIDERS.1.clone(),

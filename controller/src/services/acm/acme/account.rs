@@ -15,7 +15,7 @@ use super::client::Client;
 use super::{At, Error, Issuing, is_problem};
 
 /// What the private key of the account is sealed for.
-const ACCOUNT: &str = "acme account";
+const ACCOUNT: &str = berth_model::acm::ACCOUNT_SEAL;
 
 /// The account key of this leader, as PKCS #8. Concurrent first orders share one registration.
 pub(super) type Accounts = OnceCell<Vec<u8>>;
@@ -102,6 +102,6 @@ impl Issuing {
     }
 
     fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        STANDARD.decode(self.issuer.key.unseal(ACCOUNT, sealed)?).ok()
+        STANDARD.decode(self.issuer.key.unseal_stored(ACCOUNT, sealed)?).ok()
     }
 }

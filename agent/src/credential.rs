@@ -1,0 +1,29 @@
+//! Keeps the credential up to date: the RPC behind [`Credential::maintain`].
+
+use std::convert::Infallible;
+
+use berth_process::credential::{Call, Credential, Refreshed};
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::host::v1::RefreshHostCredentialRequest;
+use berth_proto::host::v1::host_credentials_client::HostCredentialsClient;
+use tonic::Status;
+
+/// Runs in the background until the shutdown.
+pub(crate) fn maintain(credential: Credential, shutdown: &Shutdown) {
+    let token = shutdown.token().clone();
+    shutdown.spawn("credential", OnError::Shutdown, async move {
+        token.run_until_cancelled_owned(credential.maintain(refresh)).await;
+        Ok::<(), Infallible>(())
+    });
+}
+
+async fn refresh(Call { channel, signer, new_public_key }: Call) -> Result<Refreshed, Status> {
+    let mut client = HostCredentialsClient::with_interceptor(channel, signer);
+    let response =
+        client.refresh_host_credential(RefreshHostCredentialRequest { new_public_key }).await?.into_inner();
+    Ok(Refreshed {
+        ca_pem: response.ca_pem,
+        ca_version: response.ca_version,
+        renew_in_ms: response.renew_in_ms,
+    })
+}

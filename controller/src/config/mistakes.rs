@@ -1,0 +1,49 @@
+//! Checks that the settings are complete and consistent.
+
+use std::time::Duration;
+
+use super::Config;
+use crate::region::Regions;
+
+impl Config {
+    /// Everything that does not fit together.
+    pub(super) fn mistakes(&self) -> Vec<String> {
+        let mut mistakes = Vec::new();
+        if self.identity.as_os_str().is_empty() {
+            mistakes
+                .push("--identity is missing: set it to the controller.json that `berth init` wrote".into());
+        }
+        if self.data_dir.as_os_str().is_empty() {
+            mistakes.push("--data-dir is missing: set it to a persistent directory".into());
+        }
+        if self.aws_tls_certificate.is_some() != self.aws_tls_key.is_some() {
+            mistakes.push("--aws-tls-certificate and --aws-tls-key must be given together".into());
+        }
+        if self.instance_lost_after.get() < Duration::from_secs(3) {
+            let given = self.instance_lost_after;
+            mistakes.push(format!(
+                "instance_lost_after is {given}: below 3s a lost packet looks like a lost host"
+            ));
+        }
+        let bad = self.regions.iter().filter(|name| !Regions::may_list(name));
+        mistakes.extend(bad.map(|name| {
+            format!(
+                "--regions has {name:?}: a region must be `*` or contain only lower-case letters, digits \
+                 and hyphens"
+            )
+        }));
+        if self.registry.is_some() != self.registry_secret.is_some() {
+            mistakes.push("--registry and --registry-secret must be used together".into());
+        }
+        mistakes.extend(self.consensus().mistakes());
+        mistakes.extend(self.addressing().err().map(|mistake| format!("task_network: {mistake}")));
+        mistakes.extend(self.pool().err().map(|mistake| format!("traffic_addresses: {mistake}")));
+        if self.advertise.is_empty() && self.listen.ip().is_unspecified() {
+            mistakes.push(format!(
+                "--advertise is missing: other hosts cannot reach this controller at {}",
+                self.listen
+            ));
+        }
+        mistakes
+    }
+}

@@ -1,0 +1,154 @@
+//! The keys in this controller's identity file, and the credentials that agents and proxies call with.
+//!
+//! The identity file is read once. A key is therefore locked out by a restart, which also closes every connection that used it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use berth_model::core::error::ApiError;
+use berth_model::core::id::InstanceId;
+use berth_model::host::{parse_key_id, view};
+use berth_model::iam::access_key::Role;
+use berth_model::state::State;
+use berth_process::identity::{AccessKey, ClusterIdentity};
+use berth_proto::host::v1::{ControllerKeys, SharedKeySession};
+use parking_lot::Mutex;
+use tonic::{Extensions, Status};
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Keyring(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    identity: ClusterIdentity,
+    file_keys: Vec<(AccessKey, Role)>,
+    /// The open sessions that use a shared key, by a running number.
+    sessions: Mutex<BTreeMap<u64, SharedKeySession>>,
+}
+
+/// The key of an agent or a proxy: a host's own, or a shared one. It is in the extensions of their requests.
+#[derive(Clone, Debug)]
+pub struct HostCredential {
+    key_id: Arc<str>,
+    keyring: Keyring,
+}
+
+/// Lists a session as a user of a shared key until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Tracked(Keyring, u64);
+
+// === impl Keyring ===
+
+impl Keyring {
+    pub(crate) fn new(identity: &ClusterIdentity) -> Self {
+        let keys =
+            |keys: &ClusterIdentity| [(keys.peer_key.clone(), Role::Peer), (keys.proxy_key(), Role::Proxy)];
+        let file_keys = identity.accepted().flat_map(keys).collect();
+        Self(Arc::new(Inner { identity: identity.clone(), file_keys, sessions: Mutex::default() }))
+    }
+
+    pub(crate) fn identity(&self) -> &ClusterIdentity {
+        &self.0.identity
+    }
+
+    /// The keys that are valid without being in the state.
+    pub(crate) fn file_keys(&self) -> impl Iterator<Item = (&AccessKey, Role)> {
+        self.0.file_keys.iter().map(|(key, role)| (key, *role))
+    }
+
+    /// Whether a finished rotation has replaced this access key.
+    pub(crate) fn is_retired(&self, key_id: &str) -> bool {
+        self.identity().history.retired_key_ids.iter().any(|retired| retired == key_id)
+    }
+
+    /// What this controller reports to `berth rotate status`.
+    pub(crate) fn describe(&self, view: &State) -> ControllerKeys {
+        let identity = self.identity();
+        ControllerKeys {
+            generation: identity.history.generation,
+            fingerprint: identity.fingerprint(),
+            next_fingerprint: identity.prepared().map(ClusterIdentity::fingerprint).unwrap_or_default(),
+            rotating: identity.rotating().into_iter().map(|kind| kind.name().to_owned()).collect(),
+            active_generation: identity.active(view.hosts().key_generation).history.generation,
+            shared_key_sessions: self.0.sessions.lock().values().cloned().collect(),
+            ..ControllerKeys::default()
+        }
+    }
+
+    pub(crate) fn credential(&self, key_id: Arc<str>) -> HostCredential {
+        HostCredential { key_id, keyring: self.clone() }
+    }
+}
+
+// === impl HostCredential ===
+
+impl HostCredential {
+    /// The credential of an authenticated request.
+    pub(crate) fn of(extensions: &Extensions) -> Result<Self, Status> {
+        extensions
+            .get()
+            .cloned()
+            .ok_or_else(|| Status::permission_denied("only agents and proxies may call this"))
+    }
+
+    /// The host's id. `None` for a shared key.
+    pub(crate) fn host(&self) -> Option<&str> {
+        parse_key_id(&self.key_id).map(|(host, _)| host)
+    }
+
+    /// The caller's host name: the one that it joined with, or the claimed one unless that belongs to a joined host.
+    pub(crate) fn host_name(&self, claimed: &str, deployment: &State) -> Result<String, Status> {
+        let denied = |error: ApiError| Status::permission_denied(error.message);
+        if let Some(host) = self.host() {
+            return view::active(host, deployment).map(|host| host.name.clone()).map_err(denied);
+        }
+        // Until its agent has connected with the new key, a host may still use the shared ones.
+        match view::named(claimed, deployment).filter(|host| host.instance.is_some()) {
+            Some(host) => Err(denied(view::denied(format!(
+                "Host {} has its own credential. A shared key cannot use its name.",
+                host.name
+            )))),
+            None => Ok(claimed.to_owned()),
+        }
+    }
+
+    /// Fails once the host is revoked or the shared keys are disabled.
+    pub(crate) fn check(&self, deployment: &State) -> Result<(), ApiError> {
+        match self.host() {
+            Some(host) => view::active(host, deployment).map(drop),
+            None if deployment.hosts().shared_keys_disabled => Err(view::denied(
+                "The shared agent and proxy keys are disabled. Run `berth join` on this host.",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// As [`Self::check`], and fails if the instance belongs to another credential.
+    pub(crate) fn check_instance(&self, instance: InstanceId, deployment: &State) -> Result<(), ApiError> {
+        self.check(deployment)?;
+        view::check_owner(self.host(), instance, deployment)
+    }
+
+    /// Notes a session, if it uses a shared key.
+    pub(crate) fn track(&self, component: &str, host_name: &str) -> Option<Tracked> {
+        if self.host().is_some() {
+            return None;
+        }
+        let session = SharedKeySession {
+            host_name: host_name.chars().take(berth_model::host::limits::TEXT_BYTES).collect(),
+            component: component.to_owned(),
+            access_key_id: self.key_id.to_string(),
+        };
+        let mut sessions = self.keyring.0.sessions.lock();
+        let number = sessions.last_key_value().map_or(0, |(last, _)| last + 1);
+        sessions.insert(number, session);
+        Some(Tracked(self.keyring.clone(), number))
+    }
+}
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        self.0.0.sessions.lock().remove(&self.1);
+    }
+}

@@ -1,0 +1,158 @@
+//! Join tokens, hosts and key rotation: the operator's handlers.
+
+use berth_model::core::error::ApiError;
+use berth_model::host::{self, validate};
+use berth_process::identity::{AccessKey, Role};
+use berth_process::tls::Pin;
+use berth_proto::host::v1 as pb;
+use berth_proto::host::v1::hosts_server::Hosts;
+use tonic::{Request, Response, Status};
+
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers};
+use crate::region::Chosen;
+
+mod credential;
+pub(super) mod definition;
+mod render;
+mod rotation;
+mod worker;
+
+pub(crate) use worker::Worker;
+
+impl Hosts for Handlers {
+    async fn create_join_token(
+        &self,
+        request: Request<pb::CreateJoinTokenRequest>,
+    ) -> Answer<pb::CreateJoinTokenResponse> {
+        let (shared, region) = (self.shared(), Chosen::of(request.extensions()).cloned());
+        let key = AccessKey::generate(Role::Join, &shared.parts.entropy);
+        let token = format!("{}.{}", key.access_key_id, key.secret_access_key);
+        let hashed = credential::hash(&token);
+        let members = shared.parts.membership.controllers().await.map_err(Error::from)?;
+        let controllers: Vec<String> = members.into_iter().map(|member| member.address).collect();
+        let generation = shared.linearized_view(None).await?.hosts().key_generation;
+        let ca = &shared.authenticator.keyring().identity().active(generation).authority.certificate_pem;
+        let ca_pin = Pin::of(ca).map_err(|error| Status::internal(error.to_string()))?.to_string();
+        self.change(
+            request,
+            |request, view, admission| {
+                validate::create_token(request, (&hashed, region.as_ref()), view, admission.now)
+            },
+            |created, view| {
+                Ok(pb::CreateJoinTokenResponse {
+                    join_token: Some(render::token(&created, view, shared.now())),
+                    command: render::join_command(&controllers, &ca_pin, &token),
+                    token,
+                    ca_pin,
+                    controllers,
+                })
+            },
+        )
+        .await
+    }
+
+    async fn list_join_tokens(
+        &self,
+        request: Request<pb::ListJoinTokensRequest>,
+    ) -> Answer<pb::ListJoinTokensResponse> {
+        let now = self.shared().now();
+        self.read(request, |_, view| {
+            let join_tokens = view.hosts().tokens().map(|token| render::token(token, view, now)).collect();
+            Ok(pb::ListJoinTokensResponse { join_tokens })
+        })
+        .await
+    }
+
+    async fn delete_join_token(
+        &self,
+        request: Request<pb::DeleteJoinTokenRequest>,
+    ) -> Answer<pb::DeleteJoinTokenResponse> {
+        self.change(
+            request,
+            |request, view, _| validate::delete_token(&request.token_id, view),
+            |(), _| Ok(pb::DeleteJoinTokenResponse {}),
+        )
+        .await
+    }
+
+    async fn list_hosts(&self, request: Request<pb::ListHostsRequest>) -> Answer<pb::ListHostsResponse> {
+        let controllers = rotation::controller_keys(self.shared()).await;
+        self.read(request, |request, view| {
+            let hosts = view
+                .hosts()
+                .all()
+                .filter(|host| request.token_id.is_empty() || host.token_id == request.token_id);
+            Ok(pb::ListHostsResponse {
+                hosts: hosts.map(|host| render::host(host, view)).collect(),
+                shared_keys_enabled: !view.hosts().shared_keys_disabled,
+                shared_key_sessions: controllers
+                    .into_iter()
+                    .flat_map(|keys| keys.shared_key_sessions)
+                    .collect(),
+            })
+        })
+        .await
+    }
+
+    async fn revoke_host(&self, request: Request<pb::RevokeHostRequest>) -> Answer<pb::RevokeHostResponse> {
+        self.decide(
+            request,
+            |request, view, _| validate::revoke(&request.host_id, view),
+            |done| {
+                let host = done.view.hosts().host(&done.subject).ok_or(Error::Vanished("the host"))?;
+                Ok(pb::RevokeHostResponse { host: Some(render::host(host, &done.view)) })
+            },
+        )
+        .await
+    }
+
+    async fn update_shared_keys(
+        &self,
+        request: Request<pb::UpdateSharedKeysRequest>,
+    ) -> Answer<pb::UpdateSharedKeysResponse> {
+        if !request.get_ref().enabled && !request.get_ref().force {
+            check_unused(&rotation::controller_keys(self.shared()).await).map_err(Error::from)?;
+        }
+        self.change(
+            request,
+            |request, _, _| Ok(((), validate::command(host::Command::DisableSharedKeys(!request.enabled)))),
+            |(), _| Ok(pb::UpdateSharedKeysResponse {}),
+        )
+        .await
+    }
+
+    async fn describe_key_rotation(
+        &self,
+        _: Request<pb::DescribeKeyRotationRequest>,
+    ) -> Answer<pb::KeyRotation> {
+        Ok(Response::new(rotation::describe(self.shared()).await?))
+    }
+
+    async fn start_key_rotation(
+        &self,
+        request: Request<pb::StartKeyRotationRequest>,
+    ) -> Answer<pb::KeyRotation> {
+        rotation::start(self.shared(), &request.get_ref().fingerprint).await?;
+        Ok(Response::new(rotation::describe(self.shared()).await?))
+    }
+}
+
+/// Fails unless every controller reports that no session uses a shared key.
+fn check_unused(controllers: &[pb::ControllerKeys]) -> Result<(), ApiError> {
+    if let Some(silent) = controllers.iter().find(|keys| !keys.error.is_empty()) {
+        let text = format!(
+            "Controller {} did not report its sessions ({}). Retry, or force it.",
+            silent.address, silent.error
+        );
+        return Err(ApiError::client(text));
+    }
+    let mut sessions = controllers.iter().flat_map(|keys| &keys.shared_key_sessions);
+    let Some(first) = sessions.next() else { return Ok(()) };
+    Err(ApiError::client(format!(
+        "The shared keys are in use by the {} on {} and {} other sessions. Run `berth join` on those hosts, or force it.",
+        first.component,
+        first.host_name,
+        sessions.count()
+    )))
+}

@@ -1,0 +1,83 @@
+//! The handlers that hosts call: joining, and refreshing a credential.
+
+use berth_model::command::{Command, Rejection};
+use berth_model::host::validate::{self, HashedToken};
+use berth_model::host::{ID_PREFIX, parse_key_id};
+use berth_model::state::View;
+use berth_process::identity::hex;
+use berth_process::token;
+use berth_proto::host::v1 as pb;
+use berth_proto::host::v1::host_credentials_server::HostCredentials;
+use ring::digest::{SHA256, digest};
+use tonic::{Request, Response};
+
+use super::render;
+use crate::api::ProposeError;
+use crate::api::auth::Principal;
+use crate::api::error::{Error, Unauthenticated};
+use crate::api::handlers::{Answer, Handlers, Shared};
+
+/// Bytes of a key's digest in a host id.
+const ID_BYTES: usize = 10;
+
+impl HostCredentials for Handlers {
+    async fn join_host(&self, request: Request<pb::JoinHostRequest>) -> Answer<pb::JoinHostResponse> {
+        let (shared, request) = (self.shared(), request.into_inner());
+        let id =
+            format!("{ID_PREFIX}{}", hex(&digest(&SHA256, &request.agent_public_key).as_ref()[..ID_BYTES]));
+        let mut view = shared.linearized_view(None).await?;
+        let join = validate::join(&request, (&id, &hash(&request.token)), &view, shared.now());
+        if let Some(join) = join.map_err(Error::from)? {
+            view = commit(shared, join).await?;
+            tracing::info!(host = id, name = request.host_name, "a host joined");
+        }
+        let host = view.hosts().host(&id).ok_or(Error::Vanished("the host"))?;
+        Ok(Response::new(pb::JoinHostResponse {
+            host: Some(render::host(host, &view)),
+            cluster_id: view.cluster_id().to_owned(),
+            ca_pem: shared.authenticator.keyring().identity().published_ca(view.hosts().key_generation).0,
+            is_home_region: host.region.is_none(),
+        }))
+    }
+
+    async fn refresh_host_credential(
+        &self,
+        request: Request<pb::RefreshHostCredentialRequest>,
+    ) -> Answer<pb::RefreshHostCredentialResponse> {
+        let principal = request.extensions().get::<Principal>();
+        let principal = principal.ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
+        let (shared, new_key) = (self.shared(), &request.get_ref().new_public_key);
+        let (now, renewal) = (shared.now(), shared.parts.host_key_renewal);
+        let (host, mut view) = (parse_key_id(&principal.access_key_id), shared.parts.consensus.view());
+        if let Some(host) = host.filter(|_| !new_key.is_empty()) {
+            view = shared.linearized_view(None).await?;
+            let bearer = token::bearer(request.metadata()).unwrap_or_default();
+            let is_signed_by = |key: &[u8]| token::verify_host(bearer, key, now.unix_ms()).is_ok();
+            let renew = validate::renew(host, new_key, is_signed_by, (&view, now.minus(renewal)));
+            if let Some(renew) = renew.map_err(Error::from)? {
+                view = commit(shared, renew).await?;
+            }
+        }
+        let key = host.and_then(|(id, component)| view.hosts().host(id)?.key(component));
+        let renew_in = key.map(|key| key.renewed_at.plus(renewal).since(now));
+        let (ca_pem, ca_version) =
+            shared.authenticator.keyring().identity().published_ca(view.hosts().key_generation);
+        let renew_in_ms = renew_in.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        Ok(Response::new(pb::RefreshHostCredentialResponse { ca_pem, ca_version, renew_in_ms }))
+    }
+}
+
+/// A token is `ID.SECRET`. Its secret has 240 random bits, so a plain hash is enough.
+pub(super) fn hash(token: &str) -> HashedToken {
+    let id = token.split('.').next().unwrap_or_default().to_owned();
+    HashedToken { id, hash: hex(digest(&SHA256, token.as_bytes()).as_ref()) }
+}
+
+/// Proposes a command and returns the deployment's state with it applied.
+pub(super) async fn commit(shared: &Shared, command: Command) -> Result<View, Error> {
+    match shared.parts.consensus.propose(command).await {
+        Ok((revision, _)) => shared.caught_up(revision).await,
+        Err(ProposeError::Rejected(Rejection::Refused(error))) => Err(error.into()),
+        Err(error) => Err(error.into()),
+    }
+}

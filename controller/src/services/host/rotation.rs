@@ -1,0 +1,119 @@
+//! The status and the start of a key rotation. The other steps change only the controllers' identity files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::error::ApiError;
+use berth_model::host::view::sealed_values;
+use berth_model::host::{self, validate};
+use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
+use berth_model::state::State;
+use berth_process::identity::{self, ClusterIdentity, KeyKind};
+use berth_proto::host::v1 as pb;
+
+use super::credential::commit;
+use crate::api::error::Error;
+use crate::api::handlers::Shared;
+
+/// The longest life of temporary credentials. Source: STS API, `GetSessionToken.DurationSeconds`.
+const LONGEST_SESSION: Duration = Duration::from_secs(129_600);
+
+/// What every controller reports about its keys.
+pub(super) async fn controller_keys(shared: &Shared) -> Vec<pb::ControllerKeys> {
+    let own = shared.authenticator.keyring().describe(&shared.parts.consensus.view());
+    shared.parts.membership.keys(own).await
+}
+
+/// DescribeKeyRotation.
+pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Error> {
+    let view = shared.linearized_view(None).await?;
+    let controllers = controller_keys(shared).await;
+    let (generation, started_at) = (view.hosts().key_generation, view.hosts().rotated_at);
+    let is_old = |keys: &&pb::ControllerKeys| keys.error.is_empty() && keys.generation < generation;
+    let mut rotating = controllers.iter().filter(is_old).flat_map(|keys| &keys.rotating);
+    let has_old_sessions = rotating.any(|kind| kind == KeyKind::Sealing.name());
+    let counting = Arc::clone(shared);
+    let counts = tokio::task::spawn_blocking(move || count_outdated(&counting, &view)).await;
+    let (values_to_reseal, unreadable_values) = counts.map_err(|_| Error::Behind)?;
+    Ok(pb::KeyRotation {
+        status: status(&controllers, generation).to_owned(),
+        generation,
+        started_at: started_at.map(|at| at.to_message()),
+        controllers,
+        values_to_reseal,
+        unreadable_values,
+        sessions_expire_at: started_at
+            .filter(|_| has_old_sessions)
+            .map(|at| at.plus(LONGEST_SESSION).to_message()),
+    })
+}
+
+/// StartKeyRotation. It succeeds without a change if these keys are already in use.
+pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Error> {
+    let (view, identity) = (shared.linearized_view(None).await?, shared.authenticator.keyring().identity());
+    if identity.active(view.hosts().key_generation).fingerprint() == fingerprint {
+        return Ok(());
+    }
+    let controllers = controller_keys(shared).await;
+    let lacking = controllers.iter().filter(|keys| keys.next_fingerprint != fingerprint);
+    let lacking: Vec<&str> = lacking.map(|keys| keys.address.as_str()).collect();
+    let next = identity.prepared().filter(|_| lacking.is_empty()).ok_or_else(|| {
+        ApiError::client(format!(
+            "These controllers are unreachable or do not have the new keys: {}. Install the new controller.json on them \
+             and restart them, one at a time.",
+            lacking.join(", ")
+        ))
+    })?;
+    activate(shared, &view, next, next.admin_key != identity.admin_key).await
+}
+
+/// Makes `keys` the active generation, and stores those of its access keys that the state lacks.
+pub(super) async fn activate(
+    shared: &Shared,
+    view: &State,
+    keys: &ClusterIdentity,
+    has_new_admin_key: bool,
+) -> Result<(), Error> {
+    let record = |(key, role): (&identity::AccessKey, Role)| AccessKey {
+        id: key.access_key_id.clone(),
+        sealed_secret: shared.seal(&key.access_key_id, &key.secret_access_key),
+        role,
+        created_at: shared.now(),
+        status: KeyStatus::Active,
+        last_used_at: None,
+        description: String::new(),
+        user: None,
+        expires_at: None,
+    };
+    let admin = has_new_admin_key.then_some((&keys.admin_key, Role::Admin));
+    let all = [(&keys.agent_key, Role::Agent), (&keys.peer_key, Role::Peer)].into_iter().chain(admin);
+    let new = all.filter(|(key, _)| view.access_key(&key.access_key_id).is_none()).map(record).collect();
+    let command = host::Command::Activate { generation: keys.history.generation, keys: new };
+    commit(shared, validate::command(command)).await.map(drop)
+}
+
+/// The numbers of values that are sealed with an earlier key, and with an unknown one.
+fn count_outdated(shared: &Shared, view: &State) -> (u32, u32) {
+    let (key, mut counts) = (shared.authenticator.sealing_key(), (0, 0));
+    for value in view.every_region().flat_map(sealed_values) {
+        if !key.is_current(&value.subject, value.sealed) {
+            let is_readable = key.unseal_stored(&value.subject, value.sealed).is_some();
+            *if is_readable { &mut counts.0 } else { &mut counts.1 } += 1;
+        }
+    }
+    counts
+}
+
+/// A controller that does not respond may still have the old keys, so the status is then never IDLE after a rotation.
+fn status(controllers: &[pb::ControllerKeys], generation: u32) -> &'static str {
+    let responding = || controllers.iter().filter(|keys| keys.error.is_empty());
+    if responding().all(|keys| keys.generation < generation) {
+        "STARTED"
+    } else if controllers.iter().any(|keys| keys.generation < generation) {
+        "FINISHING"
+    } else if responding().any(|keys| !keys.next_fingerprint.is_empty()) {
+        "PREPARED"
+    } else {
+        "IDLE"
+    }
+}

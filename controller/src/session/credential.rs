@@ -1,0 +1,49 @@
+//! What an agent's credential allows it to claim in its hello.
+
+use berth_model::core::id::InstanceId;
+use berth_model::host::validate;
+use berth_model::state::State;
+use berth_proto::agent::v1 as pb;
+use tonic::Status;
+
+use super::{Sessions, unrecorded};
+use crate::keyring::HostCredential;
+
+// === impl Sessions ===
+
+impl Sessions {
+    /// Checks that the instance belongs to the credential. A joined host becomes its owner, and registers under its own name.
+    pub(super) async fn admit(
+        &self,
+        credential: &HostCredential,
+        hello: &mut pb::Hello,
+    ) -> Result<(), Status> {
+        let denied = |error: berth_model::core::error::ApiError| Status::permission_denied(error.message);
+        let instance = hello.container_instance_id.parse();
+        let instance = instance.map_err(|_| Status::invalid_argument("invalid container instance id"))?;
+        let view = self.view(None);
+        hello.host_name = credential.host_name(&hello.host_name, &view)?;
+        let Some(host) = credential.host() else {
+            return credential.check_instance(instance, &view).map_err(denied);
+        };
+        if let Some(bind) = validate::bind(host, instance, &hello.cluster, &view).map_err(denied)? {
+            self.proposer.propose(bind).await.map_err(unrecorded)?;
+        }
+        Ok(())
+    }
+}
+
+/// The volume copies that an agent may claim. A joined host cannot take a volume from another host, unless the state may be
+/// outdated because it was restored.
+pub(super) fn credible_copies(
+    instance: InstanceId,
+    copies: &[pb::PersistentVolume],
+    (region, deployment): (&State, &State),
+) -> Vec<pb::PersistentVolume> {
+    let is_of_another = |copy: &pb::PersistentVolume| {
+        let holder = region.volume(&copy.cluster.as_str().into(), &copy.name).and_then(|volume| volume.host);
+        let is_joined = |id| deployment.hosts().owner(id).is_some();
+        holder.is_some_and(|holder| holder != instance && (is_joined(holder) || is_joined(instance)))
+    };
+    copies.iter().filter(|copy| deployment.was_restored() || !is_of_another(copy)).cloned().collect()
+}

@@ -1,0 +1,87 @@
+//! `berth host`: the credentials of hosts.
+
+use berth_proto::host::v1::{
+    ListHostsRequest, ListHostsResponse, RevokeHostRequest, UpdateSharedKeysRequest,
+};
+use clap::Subcommand;
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::view;
+
+/// Manage the credentials of hosts
+#[derive(Debug, Subcommand)]
+pub(crate) enum Host {
+    /// List the hosts that have joined, and who still uses the shared keys
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only the hosts that joined with this token
+        #[arg(long, value_name = "ID")]
+        token_id: Option<String>,
+    },
+    /// Revoke a host's credential and end its sessions
+    #[command(after_help = "\
+The host is declared lost, and its service tasks start elsewhere. Its containers keep running until you stop them.
+To retire a healthy host, run `berth instance drain ID --wait` first.")]
+    Revoke {
+        /// Host ID, host name or container instance ID
+        host: String,
+    },
+    /// Reject the shared agent.json and proxy.json of `berth init`
+    DisableSharedKeys {
+        /// Disconnect the agents and proxies that still use them
+        #[arg(long)]
+        force: bool,
+    },
+    /// Accept the shared agent.json and proxy.json again
+    EnableSharedKeys,
+}
+
+// === impl Host ===
+
+impl Host {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let (client, output) = (context.connect()?.client, &context.output);
+        match self {
+            Self::List { token_id } => {
+                let listed = client.call(ListHostsRequest { token_id: token_id.unwrap_or_default() }).await?;
+                output.result(
+                    &listed,
+                    || listed.hosts.iter().map(|host| host.host_id.clone()).collect(),
+                    || {
+                        output.table(
+                            &view::host::hosts(&listed.hosts, context.now_unix_ms()),
+                            "No host has joined.",
+                        )
+                    },
+                )?;
+                if output.is_for_people() && listed.shared_keys_enabled {
+                    output.note(&shared_keys(&listed));
+                }
+            }
+            Self::Revoke { host } => {
+                let revoked = client.call(RevokeHostRequest { host_id: host }).await?;
+                let host = revoked.host.clone().unwrap_or_default();
+                let text = || format!("Revoked host {} ({}).", host.host_id, host.name);
+                output.result(&revoked, || vec![host.host_id.clone()], text)?;
+            }
+            Self::DisableSharedKeys { force } => {
+                client.call(UpdateSharedKeysRequest { enabled: false, force }).await?;
+                output.note("The shared agent and proxy keys are disabled.");
+            }
+            Self::EnableSharedKeys => {
+                client.call(UpdateSharedKeysRequest { enabled: true, force: false }).await?;
+                output.note("The shared agent and proxy keys are enabled.");
+            }
+        }
+        Ok(Exit::Success)
+    }
+}
+
+fn shared_keys(listed: &ListHostsResponse) -> String {
+    if listed.shared_key_sessions.is_empty() {
+        return "No connected host uses the shared keys. `berth host disable-shared-keys` disables them."
+            .to_owned();
+    }
+    format!("Connected with a shared key: {}.", view::host::sessions(&listed.shared_key_sessions))
+}

@@ -1,0 +1,260 @@
+//! `berth rotate`: replaces keys in `controller.json`.
+//!
+//! New keys are made here and copied to the controllers by the operator. They never pass through the cluster, which whoever has
+//! the old keys can read. Every step can be repeated.
+
+use std::path::PathBuf;
+
+use berth_process::entropy::Entropy;
+use berth_process::identity::{CONTROLLER_FILE, ClusterIdentity, KeyKind};
+use berth_proto::host::v1::{DescribeKeyRotationRequest, KeyRotation, StartKeyRotationRequest};
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::time::{date_time, unix_ms};
+use crate::view;
+
+const ALL: &str = "all";
+const INSTALL: &str = "Install controller.json on every controller and restart them, one at a time";
+
+/// Rotate the CA and the keys in controller.json
+#[derive(Debug, Subcommand)]
+pub(crate) enum Rotate {
+    /// Step 1: add new keys to controller.json
+    #[command(after_help = "\
+If controller.json has leaked, rotate `all`.
+
+Example:
+  berth rotate prepare ca sealing-key --dir ./berth-keys
+  (install controller.json on the controllers and restart them, one at a time)
+  berth rotate start --dir ./berth-keys
+  berth rotate finish --dir ./berth-keys
+  (install controller.json and restart again)")]
+    Prepare {
+        /// The keys to replace
+        #[arg(required = true, value_name = "KEY", value_parser = key_names())]
+        keys: Vec<String>,
+        #[command(flatten)]
+        directory: Directory,
+    },
+    /// Step 2: switch to the new keys; the old ones are still accepted
+    Start(Directory),
+    /// Step 3: remove the old keys from controller.json
+    Finish {
+        #[command(flatten)]
+        directory: Directory,
+        /// Do not wait for temporary credentials of the old sealing key to expire; they stop working
+        #[arg(long)]
+        end_sessions: bool,
+        /// Finish even if old keys are in use or a controller does not respond
+        #[arg(long)]
+        force: bool,
+    },
+    /// Discard prepared keys that are not in use yet
+    Cancel(Directory),
+    /// Show each controller's keys and the next step
+    Status,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Directory {
+    /// The directory that `berth init` wrote [default: ~/.config/berth, or $BERTH_HOME]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+// === impl Rotate ===
+
+impl Rotate {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        match self {
+            Self::Prepare { keys, directory } => prepare(&keys, &directory, context)?,
+            Self::Start(directory) => start(&directory, context).await?,
+            Self::Finish { directory, end_sessions, force } => {
+                let rotation = describe(context).await?;
+                let now_unix_ms = if end_sessions { i64::MAX } else { context.now_unix_ms() };
+                directory.update(context, |identity| finish(identity, &rotation, now_unix_ms, force))?;
+                context.output.note(&format!("{INSTALL}. Each rejects the old keys from its restart on."));
+            }
+            Self::Cancel(directory) => {
+                let generation = describe(context).await?.generation;
+                directory.update(context, |identity| {
+                    if identity.prepared().is_some_and(|next| next.history.generation <= generation) {
+                        return Err(
+                            Failure::refused("the new keys are in use").hint("finish the rotation instead")
+                        );
+                    }
+                    Ok(ClusterIdentity { next: None, ..identity })
+                })?;
+                context.output.note("controller.json has no prepared keys now. Replace the copies that do.");
+            }
+            Self::Status => show(&describe(context).await?, context)?,
+        }
+        Ok(Exit::Success)
+    }
+}
+
+// === impl Directory ===
+
+impl Directory {
+    fn path(&self, context: &Context) -> Result<PathBuf, Failure> {
+        let path = self.dir.clone().unwrap_or_else(|| context.home.clone());
+        if path.join(CONTROLLER_FILE).exists() {
+            return Ok(path);
+        }
+        Err(Failure::usage(format!("there is no {CONTROLLER_FILE} in {}", path.display()))
+            .hint("pass --dir with the directory that `berth init` wrote"))
+    }
+
+    fn update(
+        &self,
+        context: &Context,
+        change: impl FnOnce(ClusterIdentity) -> Result<ClusterIdentity, Failure>,
+    ) -> Result<ClusterIdentity, Failure> {
+        ClusterIdentity::update(&self.path(context)?, change)
+            .or_usage(|| "updating the identity files".to_owned())?
+    }
+}
+
+fn key_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(KeyKind::ALL.map(KeyKind::name).into_iter().chain([ALL]))
+}
+
+fn names(kinds: &[KeyKind]) -> String {
+    kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ")
+}
+
+async fn describe(context: &Context) -> Result<KeyRotation, Failure> {
+    context.connect()?.client.call(DescribeKeyRotationRequest {}).await
+}
+
+fn prepare(keys: &[String], directory: &Directory, context: &Context) -> Result<(), Failure> {
+    let is_named = |kind: &KeyKind| keys.iter().any(|key| key == ALL || key == kind.name());
+    let kinds: Vec<KeyKind> = KeyKind::ALL.into_iter().filter(is_named).collect();
+    let identity = directory.update(context, |identity| match identity.rotating() {
+        rotating if rotating.is_empty() => {
+            identity.prepare(&kinds, &Entropy::system()).or_usage(|| "creating the keys".to_owned())
+        }
+        rotating if rotating == kinds => Ok(identity),
+        rotating => Err(Failure::usage(format!("a rotation of {} is not finished", names(&rotating)))
+            .hint("finish or cancel it first")),
+    })?;
+    let fingerprint = identity.prepared().map(ClusterIdentity::fingerprint).unwrap_or_default();
+    let ca = if kinds.contains(&KeyKind::Ca) { " Give the new ca.pem to your API clients." } else { "" };
+    context.output.document(
+        &serde_json::json!({ "fingerprint": fingerprint }),
+        || vec![fingerprint.clone()],
+        || {
+            format!(
+                "Prepared new keys {fingerprint}: {}.\n{INSTALL}.{ca}\nThen run `berth rotate start`.",
+                names(&kinds)
+            )
+        },
+    )
+}
+
+async fn start(directory: &Directory, context: &Context) -> Result<(), Failure> {
+    let identity = ClusterIdentity::load(&directory.path(context)?.join(CONTROLLER_FILE));
+    let identity = identity.or_usage(|| "reading the identity".to_owned())?;
+    let next = identity.prepared();
+    let next =
+        next.ok_or_else(|| Failure::usage("no keys are prepared").hint("run `berth rotate prepare` first"))?;
+    let rotation =
+        context.connect()?.client.call(StartKeyRotationRequest { fingerprint: next.fingerprint() }).await?;
+    directory.update(context, |mut identity| {
+        identity.next.iter_mut().for_each(|next| next.is_started = true);
+        Ok(identity)
+    })?;
+    if identity.rotating().iter().any(|kind| matches!(kind, KeyKind::Agent | KeyKind::Proxy | KeyKind::Admin))
+    {
+        context.output.note(
+            "agent.json, proxy.json and admin.json now have the new keys. Replace their copies, and restart the agents \
+             and proxies that use them.",
+        );
+    }
+    show(&rotation, context)
+}
+
+/// The identity without its old keys.
+fn finish(
+    identity: ClusterIdentity,
+    rotation: &KeyRotation,
+    now_unix_ms: i64,
+    force: bool,
+) -> Result<ClusterIdentity, Failure> {
+    let newest = identity.prepared().unwrap_or(&identity);
+    let fingerprint = newest.fingerprint();
+    let is_known = rotation
+        .controllers
+        .iter()
+        .any(|keys| [&keys.fingerprint, &keys.next_fingerprint].contains(&&fingerprint));
+    if !is_known || rotation.generation != newest.history.generation {
+        return Err(Failure::refused("the cluster does not use the newest keys in this controller.json")
+            .hint("run `berth rotate start` first, and check --dir"));
+    }
+    let obstacles = obstacles(newest, rotation, now_unix_ms);
+    if force || obstacles.is_empty() || identity.prepared().is_none() {
+        return Ok(newest.clone());
+    }
+    Err(Failure::refused(format!("the old keys are still needed: {}", obstacles.join("; ")))
+        .hint("repeat this later; after a leak, --force locks the old keys out regardless"))
+}
+
+fn obstacles(next: &ClusterIdentity, rotation: &KeyRotation, now_unix_ms: i64) -> Vec<String> {
+    let behind = rotation.controllers.iter().filter(|keys| keys.active_generation != rotation.generation);
+    let mut obstacles: Vec<_> =
+        behind.map(|keys| format!("controller {} has not switched", keys.address)).collect();
+    if rotation.values_to_reseal > 0 {
+        obstacles.push(format!("{} values are still being re-sealed", rotation.values_to_reseal));
+    }
+    let sessions = rotation.controllers.iter().flat_map(|keys| &keys.shared_key_sessions);
+    let old =
+        view::host::sessions(sessions.filter(|it| next.history.retired_key_ids.contains(&it.access_key_id)));
+    if !old.is_empty() {
+        obstacles.push(format!("connected with an old shared key: {old}"));
+    }
+    if let Some(expiry) = rotation.sessions_expire_at.as_ref().filter(|at| unix_ms(at) > now_unix_ms) {
+        obstacles.push(format!(
+            "temporary credentials are valid until {} (see --end-sessions)",
+            date_time(Some(expiry))
+        ));
+    }
+    obstacles
+}
+
+fn show(rotation: &KeyRotation, context: &Context) -> Result<(), Failure> {
+    let text = || {
+        let mut lines = vec![format!("Status: {} (generation {})", rotation.status, rotation.generation)];
+        if rotation.values_to_reseal > 0 {
+            lines.push(format!("Values to re-seal: {}", rotation.values_to_reseal));
+        }
+        if rotation.unreadable_values > 0 {
+            lines.push(format!(
+                "Values that no key in controller.json decrypts: {}",
+                rotation.unreadable_values
+            ));
+        }
+        if let Some(expiry) = &rotation.sessions_expire_at {
+            lines.push(format!(
+                "Temporary credentials of the old sealing key expire by {}",
+                date_time(Some(expiry))
+            ));
+        }
+        match rotation.status.as_str() {
+            "PREPARED" => lines
+                .push("Next: when every controller has the new keys, run `berth rotate start`.".to_owned()),
+            "STARTED" => lines.push(
+                "Next: run `berth rotate finish`, and install the resulting controller.json.".to_owned(),
+            ),
+            "FINISHING" => {
+                lines.push("Next: install the final controller.json on the other controllers.".to_owned())
+            }
+            _ => {}
+        }
+        let table = context.output.table(&view::host::controller_keys(&rotation.controllers), "");
+        format!("{}\n\n{table}", lines.join("\n"))
+    };
+    context.output.result(rotation, || vec![rotation.status.clone()], text)
+}

@@ -1,0 +1,90 @@
+//! Tables of hosts, join tokens and the controllers' keys.
+
+use berth_proto::host::v1::{ControllerKeys, Host, JoinToken, SharedKeySession};
+
+use crate::table::{Cell, Keep, Table};
+use crate::time::{age, date_time};
+
+pub(crate) fn hosts(hosts: &[Host], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("HOST", Keep::Always),
+        ("NAME", Keep::Always),
+        ("STATUS", Keep::Always),
+        ("CLUSTER", Keep::Always),
+        ("CONNECTED", Keep::IfRoom(1)),
+        ("KEY AGE", Keep::IfRoom(2)),
+        ("INSTANCE", Keep::IfRoom(3)),
+        ("REGION", Keep::IfRoom(4)),
+    ]);
+    for host in hosts {
+        table.row([
+            host.host_id.as_str().into(),
+            host.name.as_str().into(),
+            Cell::status(&host.status),
+            host.cluster.as_str().into(),
+            if host.agent_connected { "yes" } else { "no" }.into(),
+            age(host.renewed_at.as_ref(), now_unix_ms).into(),
+            host.container_instance_id.as_str().into(),
+            host.region.as_str().into(),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn tokens(tokens: &[JoinToken]) -> Table {
+    let mut table = Table::new(&[
+        ("TOKEN", Keep::Always),
+        ("STATUS", Keep::Always),
+        ("CLUSTER", Keep::Always),
+        ("USES", Keep::Always),
+        ("EXPIRES", Keep::IfRoom(1)),
+        ("REGION", Keep::IfRoom(3)),
+        ("DESCRIPTION", Keep::Sentence(2)),
+    ]);
+    for token in tokens {
+        table.row([
+            token.token_id.as_str().into(),
+            Cell::status(&token.status),
+            token.cluster.as_str().into(),
+            format!("{}/{}", token.uses, token.max_uses).into(),
+            date_time(token.expires_at.as_ref()).into(),
+            token.region.as_str().into(),
+            token.description.as_str().into(),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn controller_keys(controllers: &[ControllerKeys]) -> Table {
+    let mut table = Table::new(&[
+        ("CONTROLLER", Keep::Always),
+        ("GENERATION", Keep::Always),
+        ("KEYS", Keep::Always),
+        ("NEW KEYS", Keep::Always),
+        ("DETAIL", Keep::Sentence(1)),
+    ]);
+    for keys in controllers {
+        let is_known = keys.error.is_empty();
+        table.row([
+            keys.address.as_str().into(),
+            if is_known { keys.active_generation.to_string() } else { "unknown".to_owned() }.into(),
+            keys.fingerprint.as_str().into(),
+            keys.next_fingerprint.as_str().into(),
+            if is_known { keys.rotating.join(", ") } else { keys.error.clone() }.into(),
+        ]);
+    }
+    table
+}
+
+/// `agent on a, proxy on b and 7 more`.
+pub(crate) fn sessions<'a>(sessions: impl IntoIterator<Item = &'a SharedKeySession>) -> String {
+    const SHOWN: usize = 10;
+    let mut sessions = sessions.into_iter();
+    let name =
+        |session: &SharedKeySession| format!("{} on {}", session.component, session.host_name.escape_debug());
+    let shown = sessions.by_ref().take(SHOWN).map(name).collect::<Vec<_>>().join(", ");
+    match sessions.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}

@@ -1,0 +1,145 @@
+//! Applies the commands of hosts, join tokens and key rotation.
+
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context, UNCHANGED, gone};
+use crate::change::Change;
+use crate::command::Reply;
+use crate::core::id::InstanceId;
+use crate::host::limits::{REVOKED_RETENTION, TOKEN_RETENTION};
+use crate::host::view::{active, check_binding, check_name_is_free, check_usable};
+use crate::host::{Command, Component, Host, JoinToken, PublicKey, Resealed, SealedIn};
+use crate::iam::access_key::AccessKey;
+use crate::state::State;
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    match command {
+        Command::CreateToken(token) => create_token(context, token),
+        Command::DeleteToken(id) => context.state.hosts.tokens.remove(id).map_or(UNCHANGED, |_| APPLIED),
+        Command::Join(host) => join(context, host),
+        Command::Bind { host, instance } => bind(context.state, host, *instance),
+        Command::Renew { host, component, replaces, key } => {
+            renew(context, (host, *component), replaces, key)
+        }
+        Command::Revoke(id) => revoke(context, id),
+        Command::DisableSharedKeys(disabled) => {
+            context.state.hosts.shared_keys_disabled = *disabled;
+            APPLIED
+        }
+        Command::Activate { generation, keys } => activate(context, *generation, keys),
+        Command::Reseal(values) => {
+            values.iter().for_each(|value| reseal(context.state, value));
+            APPLIED
+        }
+    }
+}
+
+fn create_token(context: &mut Context<'_>, token: &JoinToken) -> Reply {
+    let (tables, now) = (&mut context.state.hosts, context.now);
+    for old in tables.tokens.clone().values().filter(|old| now.since(old.expires_at) > TOKEN_RETENTION) {
+        tables.tokens.remove(&old.id);
+    }
+    tables.tokens.entry(token.id.clone()).or_insert_with(|| token.clone());
+    APPLIED
+}
+
+fn join(context: &mut Context<'_>, host: &Host) -> Reply {
+    if context.state.hosts.hosts.contains_key(&host.id) {
+        return UNCHANGED;
+    }
+    check_name_is_free(&host.name, context.state)?;
+    let tables = &mut context.state.hosts;
+    let token = tables.tokens.get_mut(&host.token_id).ok_or_else(|| gone("join token", &host.token_id))?;
+    check_usable(token, context.now)?;
+    token.uses += 1;
+    tables.hosts.insert(host.id.clone(), Arc::new(host.clone()));
+    APPLIED
+}
+
+fn bind(state: &mut State, id: &str, instance: InstanceId) -> Reply {
+    let host = active(id, state)?.clone();
+    check_binding(&host, instance, state)?;
+    if let Some(previous) = host.instance {
+        state.hosts.owners.remove(&previous);
+    }
+    // A revoked host that owned the instance no longer refers to it.
+    let former = state.hosts.owners.insert(instance, host.id.clone());
+    if let Some(former) = former.and_then(|former| state.hosts.hosts.get_mut(&former)) {
+        Arc::make_mut(former).instance = None;
+    }
+    state.hosts.hosts.insert(host.id.clone(), Arc::new(Host { instance: Some(instance), ..host }));
+    APPLIED
+}
+
+fn renew(
+    context: &mut Context<'_>,
+    (id, component): (&str, Component),
+    replaces: &[u8],
+    key: &[u8],
+) -> Reply {
+    let mut host = active(id, context.state)?.clone();
+    let known = match component {
+        Component::Agent => Some(&mut host.agent),
+        Component::Proxy => host.proxy.as_mut(),
+    };
+    let known = known.filter(|known| known.current == replaces).ok_or_else(|| gone("key of host", id))?;
+    *known = PublicKey { current: key.to_vec(), previous: Some(replaces.to_vec()), renewed_at: context.now };
+    context.state.hosts.hosts.insert(host.id.clone(), Arc::new(host));
+    APPLIED
+}
+
+fn revoke(context: &mut Context<'_>, id: &str) -> Reply {
+    let (state, now) = (&mut *context.state, context.now);
+    let host = state.hosts.hosts.get_mut(id).ok_or_else(|| gone("host", id))?;
+    Arc::make_mut(host).revoked_at.get_or_insert(now);
+    for old in state.hosts.hosts.clone().values() {
+        let is_old = old.revoked_at.is_some_and(|at| now.since(at) > REVOKED_RETENTION);
+        if is_old && old.instance.is_none_or(|instance| state.instance_anywhere(instance).is_none()) {
+            state.hosts.hosts.remove(&old.id);
+            old.instance.and_then(|instance| state.hosts.owners.remove(&instance));
+        }
+    }
+    APPLIED
+}
+
+fn activate(context: &mut Context<'_>, generation: u32, keys: &[AccessKey]) -> Reply {
+    if generation <= context.state.hosts.key_generation {
+        return UNCHANGED;
+    }
+    context.state.hosts.key_generation = generation;
+    context.state.hosts.rotated_at = Some(context.now);
+    for key in keys {
+        context.state.keys.insert(key.id.clone(), key.clone());
+        context.changed(Change::AccessKey(key.id.clone()));
+    }
+    APPLIED
+}
+
+/// No generation or time of the record changes: its value is the same.
+fn reseal(state: &mut State, value: &Resealed) {
+    let replace = |sealed: &mut Vec<u8>| {
+        if !value.old_prefix.is_empty() && sealed.starts_with(&value.old_prefix) {
+            sealed.clone_from(&value.sealed);
+        }
+    };
+    match &value.record {
+        SealedIn::AccessKey(id) => {
+            state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
+        }
+        SealedIn::Secret(name) => {
+            let versions =
+                state.secrets.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
+            versions.for_each(|version| replace(&mut version.sealed_value));
+        }
+        SealedIn::Parameter(name) => {
+            let versions =
+                state.parameters.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
+            versions.for_each(|version| replace(&mut version.sealed_value));
+        }
+        SealedIn::Certificate(id) => {
+            let Some(certificate) = state.certificates.get_mut(id).map(Arc::make_mut) else { return };
+            replace(&mut certificate.sealed_key);
+            certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
+        }
+    }
+}

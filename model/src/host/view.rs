@@ -1,0 +1,142 @@
+//! Who may act for an instance, whether a token can be used, and where the state has encrypted values.
+
+use crate::acm;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::InstanceId;
+use crate::core::time::Timestamp;
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::host::{Host, JoinToken, SealedIn, Tables};
+use crate::secretsmanager::Secret;
+use crate::ssm::parameter::Parameter;
+use crate::state::State;
+
+/// An encrypted value.
+#[derive(Debug)]
+pub struct SealedValue<'a> {
+    /// Where it is.
+    pub record: SealedIn,
+    /// The associated data of its encryption.
+    pub subject: String,
+    /// The ciphertext.
+    pub sealed: &'a [u8],
+}
+
+// === impl State ===
+
+impl State {
+    /// Hosts and join tokens. Only the deployment's own region has any.
+    pub fn hosts(&self) -> &Tables {
+        &self.hosts
+    }
+
+    /// An instance, in whichever region it is.
+    pub fn instance_anywhere(&self, id: InstanceId) -> Option<&ContainerInstance> {
+        self.region_of_instance(id)?.instance(id).map(AsRef::as_ref)
+    }
+
+    /// Whether the cluster was ever restored or recovered. Only then can a host know more about a volume than the state.
+    pub fn was_restored(&self) -> bool {
+        self.restored_at.is_some()
+    }
+}
+
+/// An `AccessDeniedException`.
+pub fn denied(message: impl Into<String>) -> ApiError {
+    ApiError::new(Exception::AccessDenied, message)
+}
+
+/// A host that exists and is not revoked.
+pub fn active<'a>(id: &str, view: &'a State) -> Result<&'a Host, ApiError> {
+    match view.hosts.host(id) {
+        Some(host) if host.revoked_at.is_none() => Ok(host),
+        Some(_) => Err(denied(format!("Host {id} is revoked. Run `berth join` with a new token."))),
+        None => Err(denied(format!("Host {id} is not known. Run `berth join` with a new token."))),
+    }
+}
+
+/// Checks that a host, or the shared key if `host` is `None`, may act for an instance.
+pub fn check_owner(host: Option<&str>, instance: InstanceId, view: &State) -> Result<(), ApiError> {
+    match (host, view.hosts.owners.get(&instance).map(String::as_str)) {
+        (host, owner) if host == owner => Ok(()),
+        (Some(host), _) => {
+            Err(denied(format!("Container instance {instance} does not belong to host {host}.")))
+        }
+        (None, _) => Err(denied(format!(
+            "Container instance {instance} has its own credential. The shared agent key cannot act for it."
+        ))),
+    }
+}
+
+/// Checks that a host may become the owner of an instance.
+pub fn check_binding(host: &Host, instance: InstanceId, view: &State) -> Result<(), ApiError> {
+    let other = view.hosts.owner(instance).filter(|owner| owner.id != host.id && owner.revoked_at.is_none());
+    if let Some(owner) = other {
+        let text =
+            format!("Container instance {instance} belongs to host {}. Revoke that host first.", owner.id);
+        return Err(denied(text));
+    }
+    let is_registered =
+        |id: &InstanceId| view.instance_anywhere(*id).is_some_and(|it| it.status != InstanceStatus::Inactive);
+    match host.instance.filter(|id| *id != instance).filter(is_registered) {
+        Some(previous) => Err(denied(format!(
+            "Host {} already has container instance {previous}. Deregister it before registering another.",
+            host.id
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The host that has this name and is not revoked. Names are unique, because load balancer targets can refer to them.
+pub fn named<'a>(name: &str, view: &'a State) -> Option<&'a Host> {
+    view.hosts.all().map(AsRef::as_ref).find(|host| host.name == name && host.revoked_at.is_none())
+}
+
+/// Checks that no host has this name.
+pub fn check_name_is_free(name: &str, view: &State) -> Result<(), ApiError> {
+    named(name, view).map_or(Ok(()), |other| {
+        let text =
+            format!("Host {} is already named {name}. Revoke it, or choose another host name.", other.id);
+        Err(ApiError::invalid(text))
+    })
+}
+
+/// Checks that one more host may join with a token.
+pub fn check_usable(token: &JoinToken, now: Timestamp) -> Result<(), ApiError> {
+    if now >= token.expires_at {
+        return Err(denied(format!("Join token {} has expired.", token.id)));
+    }
+    if token.uses >= token.max_uses {
+        return Err(denied(format!("Join token {} has no uses left.", token.id)));
+    }
+    Ok(())
+}
+
+/// Every encrypted value of one region. `host::apply` has to know the same places.
+pub fn sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+    let keys = view.keys.values().map(|key| SealedValue {
+        record: SealedIn::AccessKey(key.id.clone()),
+        subject: key.id.clone(),
+        sealed: &key.sealed_secret,
+    });
+    let secrets = view.secrets.values().flat_map(|secret| {
+        secret.versions.iter().map(|version| SealedValue {
+            record: SealedIn::Secret(secret.name.clone()),
+            subject: Secret::seal_of(&secret.name),
+            sealed: &version.sealed_value,
+        })
+    });
+    let parameters = view.parameters.values().flat_map(|parameter| {
+        parameter.versions.iter().map(|version| SealedValue {
+            record: SealedIn::Parameter(parameter.name.clone()),
+            subject: Parameter::seal_of(&parameter.name),
+            sealed: &version.sealed_value,
+        })
+    });
+    let certificates = view.certificates.values().flat_map(|certificate| {
+        let account = certificate.request.iter().map(|it| (acm::ACCOUNT_SEAL.to_owned(), &it.sealed_account));
+        account.chain([(acm::seal_of(&certificate.id), &certificate.sealed_key)]).map(|(subject, sealed)| {
+            SealedValue { record: SealedIn::Certificate(certificate.id.clone()), subject, sealed }
+        })
+    });
+    keys.chain(secrets).chain(parameters).chain(certificates).filter(|value| !value.sealed.is_empty())
+}

@@ -1,0 +1,96 @@
+//! The files that `berth join` writes: one identity each for the host's agent and proxy, and the seed of their first keys.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Error, file};
+use crate::entropy::Entropy;
+use crate::token::HostKey;
+
+const SEED_KIND: &str = "host-seed";
+
+/// A process of a host that has a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Component {
+    /// `berth-agent`.
+    Agent,
+    /// `berth-proxy`.
+    Proxy,
+}
+
+/// What the agent or the proxy of a joined host starts with. Renewed keys are in its data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostIdentity {
+    /// The installation.
+    pub cluster_id: String,
+    /// The CA certificates at the time of the join.
+    pub ca_pem: String,
+    /// The id that the controllers gave the host.
+    pub host_id: String,
+    /// The component's first key.
+    pub private_key: HostKey,
+}
+
+/// It is stored before the join request is sent, so that a repeated join presents the same keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostSeed {
+    seed: HostKey,
+}
+
+// === impl Component ===
+
+impl Component {
+    /// `agent` or `proxy`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Agent => "agent",
+            Self::Proxy => "proxy",
+        }
+    }
+
+    fn kind(self) -> &'static str {
+        match self {
+            Self::Agent => "host-agent",
+            Self::Proxy => "host-proxy",
+        }
+    }
+}
+
+// === impl HostIdentity ===
+
+impl HostIdentity {
+    /// Reads the file. `None` if it holds a shared key instead.
+    pub fn load(component: Component, path: &Path) -> Result<Option<Self>, Error> {
+        match file::read(component.kind(), path) {
+            Err(Error::Kind { found, .. }) if !found.starts_with("host-") => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    /// Replaces the file atomically.
+    pub fn write(&self, component: Component, path: &Path) -> Result<(), Error> {
+        file::write(component.kind(), path, self)
+    }
+}
+
+// === impl HostSeed ===
+
+impl HostSeed {
+    /// The seed in `path`, which is created if it is missing.
+    pub fn load_or_create(path: &Path, entropy: &Entropy) -> Result<Self, Error> {
+        if file::exists(path)? { file::read(SEED_KIND, path) } else { Self::create(path, entropy) }
+    }
+
+    /// Writes a new seed to `path`.
+    pub fn create(path: &Path, entropy: &Entropy) -> Result<Self, Error> {
+        let seed = Self { seed: HostKey::generate(entropy) };
+        file::write(SEED_KIND, path, &seed)?;
+        Ok(seed)
+    }
+
+    /// The first key of a component.
+    pub fn key(&self, component: Component) -> HostKey {
+        self.seed.derive(component.name())
+    }
+}
