@@ -129,6 +129,12 @@ impl Daemon {
         log_scan::tail(&self.log, 60)
     }
 
+    /// Changes the value of a flag that it already has, from the next start on.
+    pub fn set_flag(&mut self, flag: &str, value: &str) {
+        let values = self.arguments.iter_mut().skip_while(|argument| *argument != flag);
+        values.skip(1).take(1).for_each(|old| value.clone_into(old));
+    }
+
     /// Starts it; it may not be ready yet.
     ///
     /// # Errors

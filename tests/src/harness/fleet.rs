@@ -9,6 +9,7 @@ mod builder;
 mod called;
 mod control;
 mod deploy;
+mod joined;
 mod named;
 mod observe;
 mod shifted;
