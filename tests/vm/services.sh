@@ -68,6 +68,15 @@ look_around() {
     [ -z "$(containers)" ] || die "containers are left: $(containers)"
 }
 
+# The manual's first command prints the beginning of its second.
+add_host() {
+    local commands printed
+    readarray -t commands < <(manual "Add the hosts")
+    printed=$(bash -euc "${commands[0]}")
+    bash -euc "$printed ${commands[1]##*...}" || die "'Add the hosts' does not work"
+    systemctl --quiet is-active berth-proxy || die "the proxy does not run"
+}
+
 install_berth() {
     cp "$1" .
     follow "Install the package"
@@ -77,7 +86,9 @@ install_berth() {
     look_around
     follow "Create the keys"
     follow "Start the controllers"
-    follow "Start the agents"
+    await "the controller serves requests" berth host enable-shared-keys
+    follow "Secure the cluster"
+    add_host
     await "the host is registered" is_registered
     deploy_service
 }
