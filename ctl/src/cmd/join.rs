@@ -26,7 +26,9 @@ use environment::Environment;
 use services::{CONFIG_DIR, Services, Start};
 
 const SEED_FILE: &str = "host-seed.json";
-const POLL: Duration = Duration::from_millis(250);
+
+/// The shortest and the longest time between two polls. Each is an event in the audit trail.
+const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 /// Add this host to a cluster
 #[derive(Debug, Args)]
@@ -210,6 +212,7 @@ impl Join {
     ) -> Result<Host, Failure> {
         let started = Instant::now();
         loop {
+            sleep((started.elapsed() / 2).clamp(POLL.0, POLL.1)).await;
             let host = client.patient().call(request.clone()).await?.host.unwrap_or_default();
             if host.agent_connected {
                 return Ok(host);
@@ -218,7 +221,6 @@ impl Join {
                 let text = format!("host {} has joined, but its agent has not connected", host.host_id);
                 return Err(Failure::timed_out(text).hint(services.log_hint(Component::Agent)));
             }
-            sleep(POLL).await;
         }
     }
 }

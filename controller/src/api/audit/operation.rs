@@ -60,6 +60,7 @@ const EXCEPTIONS: &[(&str, &str, Kind)] = &[
     ("discovery", "DiscoverInstances", Kind::Read),
     ("discovery", "DiscoverInstancesRevision", Kind::Read),
     ("ecs", "DiscoverPollEndpoint", Kind::Read),
+    ("host", "RefreshHostCredential", Kind::Routine),
     ("logs", "FilterLogEvents", Kind::Read),
     ("logs", "PutLogEvents", Kind::Routine),
     ("logs", "StartLiveTail", Kind::Read),
