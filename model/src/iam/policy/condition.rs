@@ -1,7 +1,7 @@
 //! The `Condition` element: its operators, and whether a request satisfies them.
 
+use core::net::IpAddr;
 use std::cmp::Ordering;
-use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -198,7 +198,7 @@ mod tests {
             ("us-east-1:999988887777:secret:app-AbCdEf", Err("can't find the specified secret.")),
             (
                 "us-east-1:000000000000:secret:app-apikey",
-                Err("here is arn:aws:secretsmanager:us-east-1:000000000000:secret:app-AbCdEf."),
+                Err("has the ARN arn:aws:secretsmanager:us-east-1:000000000000:secret:app-AbCdEf."),
             ),
         ];
         for (rest, expected) in rows {
