@@ -23,7 +23,7 @@ WORLDS = {
     "create-service 2": w.of_cluster("MyCluster", w.definitions("sleep360", 2)),
     "create-service 3": w.of_cluster("MyCluster"),
     "create-service 4": w.of_cluster("MyCluster", w.definitions("ecs-demo")),
-    "create-service 5": w.of_cluster("mycluster", w.definitions("mytaskdef", **w.OWN_NETWORK)),
+    "create-service 5": w.of_cluster("mycluster", w.with_ebs_volume),
     "create-task-set 1": w.of_cluster("MyCluster", w.external),
     "delete-account-setting 1": w.of_principal,
     "delete-attributes 1": w.labelled_instance,
@@ -104,6 +104,14 @@ DEVIATIONS = {
     },
     "create-service 1": {"service.roleArn": NO_ROLES},
     "create-service 3": {"service.taskSets": "a service without task sets has no list of them", "service.roleArn": NO_ROLES},
+    "create-service 5": {
+        "service.roleArn": NO_ROLES,
+        "service.launchType": CONTRADICTION,
+        "service.deployments[].launchType": CONTRADICTION,
+        "service.networkConfiguration.awsvpcConfiguration.assignPublicIp": CONTRADICTION,
+        "service.deployments[].networkConfiguration.awsvpcConfiguration.assignPublicIp": CONTRADICTION,
+        "service.availabilityZoneRebalancing": "the example is older than the default of ENABLED",
+    },
     "delete-capacity-provider 1": {"capacityProvider.autoScalingGroupProvider.managedTerminationProtection": STATE},
     "delete-capacity-provider 2": {"capacityProvider.autoScalingGroupProvider.managedTerminationProtection": STATE},
     "deregister-container-instance 1": {
@@ -147,10 +155,9 @@ DEVIATIONS = {
 UNSUPPORTED = "UnsupportedFeatureException"
 REFUSED = {
     "create-service 4": (UNSUPPORTED, "there are no load balancers"),
-    "create-service 5": (UNSUPPORTED, "there are no volumes of EBS"),
     "list-services-by-namespace 1": ("NamespaceNotFoundException", "nobody made the namespace"),
-    "run-task 2": (UNSUPPORTED, "there are no volumes of EBS"),
-    "start-task 2": (UNSUPPORTED, "there are no volumes of EBS"),
+    "run-task 2": (UNSUPPORTED, "volumes cannot be encrypted"),
+    "start-task 2": ("InvalidParameterException", "as on ECS, only Fargate tasks can have a public IP"),
 }
 
 # Members that AWS shows in none of the examples, and why they are shown.

@@ -99,6 +99,14 @@ def definitions(family, revision=1, **more):
     return make
 
 
+def with_ebs_volume(_cluster):
+    """A definition with a volume that is configured at launch."""
+    container = {"name": "sleep", "mountPoints": [{"sourceVolume": "myEbsVolume", "containerPath": "/data"}]}
+    volumes = [{"name": "myEbsVolume", "configuredAtLaunch": True}]
+    ecs.register_task_definition(**definition("mytaskdef", container=container, volumes=volumes, **OWN_NETWORK))
+    return {}
+
+
 def external(cluster):
     """A service without a task set."""
     ecs.create_service(cluster=cluster, serviceName="MyService", desiredCount=1, **EXTERNAL)

@@ -74,14 +74,14 @@ pub fn create(
     let connected = connect::check(connected, (&key, definition), view, admission)?;
     let service =
         build(request, key.clone(), (definition, launched, connected.configuration), view, admission)?;
-    strategy::check(&service.spec, &service.settings, view)?;
-    let service = rebalancing::created(request.availability_zone_rebalancing, service)?;
     volume::validate::launch::check_service(
         &service.spec,
         &service.settings,
         service.desired_count,
         definition,
     )?;
+    strategy::check(&service.spec, &service.settings, view)?;
+    let service = rebalancing::created(request.availability_zone_rebalancing, service)?;
     check_existing(view, &service)?;
     check_quota(view, &key.cluster)?;
     let command = connect::together(connected.names, Command::CreateService(Box::new(service)));
