@@ -416,6 +416,10 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     async fn remove(&self, runtime_id: &str) -> Result<(), Error>;
     /// One container of this instance, when there is one with this id.
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error>;
+    /// Whether the runtime reports, perhaps after the exit, that a container ran out of memory when it exited.
+    async fn reports_out_of_memory(&self, _runtime_id: &str, _exited_at_ms: i64) -> bool {
+        false
+    }
     /// Every container of this instance.
     async fn list(&self) -> Result<Vec<Listed>, Error>;
     /// What happens, from now on. It never ends; it is to be read by one reader at a time.

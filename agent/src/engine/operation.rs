@@ -297,7 +297,9 @@ impl Operator {
                 operator.patiently(|| operator.runtime.inspect(&runtime_id)).await.unwrap_or_default();
             let mut ended = found.filter(|found| found.status == runtime::Status::Exited);
             if let Some(ended) = &mut ended {
-                ended.out_of_memory |= operator.ran_out_of_memory(&ended.labels).await;
+                ended.out_of_memory = ended.out_of_memory
+                    || operator.ran_out_of_memory(&ended.labels).await
+                    || operator.runtime.reports_out_of_memory(&runtime_id, at_ms).await;
             }
             // It may be gone already: then the event is all that will ever be known.
             let mut exit =

@@ -389,6 +389,10 @@ impl Runtime for Docker {
         Ok(found.filter(|found| found.labels.get(label::CONTAINER_INSTANCE) == Some(&self.instance_id)))
     }
 
+    async fn reports_out_of_memory(&self, runtime_id: &str, exited_at_ms: i64) -> bool {
+        events::has_oom(self, runtime_id, exited_at_ms).await
+    }
+
     async fn list(&self) -> Result<Vec<Listed>, Error> {
         let options = ListContainersOptions { all: true, filters: Some(self.own()), ..Default::default() };
         let found = self.client().await?.list_containers(Some(options)).await.map_err(explain)?;

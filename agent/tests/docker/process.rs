@@ -1,19 +1,37 @@
 //! What goes wrong, and health.
 
+use std::convert::identity;
+
+use berth_agent::runtime::Runtime as _;
 use berth_proto::ecs::v1::{self as ecs, HealthStatus, TaskStopCode};
+use futures::{StreamExt as _, stream};
 
 use crate::host::{Host, shell, task};
 
 #[tokio::test]
 async fn a_kill_for_memory_is_told_as_such() {
     let Some(mut host) = Host::start("a_kill_for_memory_is_told_as_such").await else { return };
-    let mut greedy = shell("greedy", "exec tail /dev/zero");
+    // With cgroup v1, containerd starts watching for OOM kills only after the process has started.
+    let mut greedy = shell("greedy", "sleep 1; exec tail /dev/zero");
     greedy.memory = Some(16);
     greedy.linux_parameters = Some(ecs::LinuxParameters { max_swap: Some(0), ..Default::default() });
     let id = host.want(task(vec![greedy])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.containers[0].exit_code, Some(137));
     assert_eq!(stopped.containers[0].reason, "OutOfMemoryError: Container killed due to memory usage");
+
+    // Docker sometimes leaves OOMKilled false, so its events have to say the same.
+    let runtime_id = &stopped.containers[0].runtime_id;
+    let has_event = (0..20).map(|_| host.runtime.reports_out_of_memory(runtime_id, 0));
+    assert!(stream::iter(has_event).any(identity).await);
+}
+
+#[tokio::test]
+async fn another_kill_is_not_reported_as_out_of_memory() {
+    let Some(mut host) = Host::start("another_kill_is_not_reported_as_out_of_memory").await else { return };
+    let id = host.want(task(vec![shell("killed", "exit 137")])).await;
+    let stopped = host.until_status(&id, "STOPPED").await;
+    assert_eq!((stopped.containers[0].exit_code, stopped.containers[0].reason.as_str()), (Some(137), ""));
 }
 
 #[tokio::test]

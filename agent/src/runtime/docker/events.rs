@@ -18,6 +18,8 @@ use crate::runtime::{Error, Event};
 
 /// Docker is on the same host: asking it again costs little, and every moment is a moment in which exits go unseen.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+/// How long a late `oom` event is waited for. It delays the report of every other container that SIGKILL ended.
+const OOM_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 struct Reader {
     docker: Docker,
@@ -34,6 +36,18 @@ pub(super) fn stream(docker: Docker) -> BoxStream<'static, Event> {
         let event = reader.next().await;
         Some((event, reader))
     }))
+}
+
+/// Whether Docker has an `oom` event for a container that exited at this time.
+///
+/// containerd sends the exit and the OOM notification independently. If the exit comes first, Docker leaves `OOMKilled` false.
+pub(super) async fn has_oom(docker: &Docker, runtime_id: &str, exited_at_ms: i64) -> bool {
+    let filters = [("container", runtime_id), ("event", "oom")];
+    let filters = filters.map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+    let since = (exited_at_ms / 1_000).saturating_sub(1).to_string();
+    let options = EventsOptions { since: Some(since), until: None, filters: Some(filters.into()) };
+    let first = async { docker.client().await.ok()?.events(Some(options)).boxed().next().await?.ok() };
+    tokio::time::timeout(OOM_EVENT_TIMEOUT, first).await.is_ok_and(|event| event.is_some())
 }
 
 // === impl Reader ===
