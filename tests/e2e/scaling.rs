@@ -25,7 +25,7 @@ use super::{LATER, SOON};
 /// Work that a request makes, in milliseconds.
 const WORK: &str = "/busy?ms=10";
 
-/// People who ask so many times a second.
+/// Sends requests at a fixed rate, however long the responses take.
 struct Load(Arc<AtomicU64>);
 
 // === impl Load ===
@@ -35,17 +35,12 @@ impl Load {
         let rate = Arc::new(AtomicU64::new(a_second));
         let asked = Arc::clone(&rate);
         std::thread::spawn(move || {
-            loop {
-                let begun = Instant::now();
-                match asked.load(Ordering::SeqCst) {
-                    0 => return,
-                    rate => {
-                        // Who asks while a task starts or stops asks again.
-                        let _ = ask(here(port), WORK, &mut None);
-                        let pause = Duration::from_micros(1_000_000 / rate);
-                        std::thread::park_timeout(pause.saturating_sub(begun.elapsed()));
-                    }
-                }
+            let mut next = Instant::now();
+            while let rate @ 1.. = asked.load(Ordering::SeqCst) {
+                // The test is about the load, so failed requests are ignored.
+                std::thread::spawn(move || ask(here(port), WORK, &mut None));
+                next += Duration::from_micros(1_000_000 / rate);
+                std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
             }
         });
         Self(rate)
@@ -140,12 +135,13 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
+    // 240 ms of CPU time a second and some overhead: more than 60 % of three tasks' share, less than that of four.
     load.set(24);
     for _ in 0..10 {
         ask(here(port), "/none", &mut None).expect_err("there is none");
     }
-    until("more tasks are wanted", SOON, async || {
-        ensure!(desired().await? > 2, "still two");
+    until("four tasks are wanted", LATER, async || {
+        ensure!(desired().await? >= 4, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
     })
     .await;

@@ -122,12 +122,16 @@ impl Server {
     }
 }
 
-/// Keeps a core busy.
+/// Uses this much CPU time, also on a busy machine.
 #[expect(clippy::disallowed_methods, reason = "there is no tokio whose time could be another")]
 fn work(time: Duration) {
-    let begun = Instant::now();
-    while begun.elapsed() < time {
-        std::hint::spin_loop();
+    // A longer gap between two readings of the clock means that the thread was preempted or throttled.
+    const LONGEST_STEP: Duration = Duration::from_micros(100);
+    let (mut used, mut last) = (Duration::ZERO, Instant::now());
+    while used < time {
+        let now = Instant::now();
+        used += (now - last).min(LONGEST_STEP);
+        last = now;
     }
 }
 
