@@ -66,19 +66,18 @@ tests() {
     return "${ended[1]}"
 }
 
-# A few that failed beside others are tried once more, one after the other, if everything else did run: a program of tests
-# that crashed has no result, and who ran out of time is not asked.
+# Retries the failed tests once, one at a time, if all of them are in retries.txt and every test binary ran to its end.
 again() {
-    local failed=() passed
+    local failed=() name passed
     [ "$(grep -cE '^ +Running .*\)$' "$OUTPUT")" = "$(grep -c '^test result:' "$OUTPUT")" ] || return 1
     mapfile -t failed < <(sed -nE 's/^test (.*) \.\.\. FAILED.*/\1/p' "$OUTPUT")
-    [ ${#failed[@]} -gt 0 ] && [ ${#failed[@]} -le 5 ] || return 1
+    [ ${#failed[@]} -gt 0 ] || return 1
+    for name in "${failed[@]}"; do grep -q "^$name " tests/retries.txt || return 1; done
     RUST_TEST_THREADS=1 cargo test "${WORKSPACE[@]}" --test api --test e2e --test docker --no-fail-fast -- --exact "${failed[@]}" 2>&1 | tee "$AGAIN"
     [ "${PIPESTATUS[0]}" = 0 ] || return 1
-    # Only those that have processes and containers of their own are found there.
     passed=$(grep -cE '^test .* \.\.\. ok' "$AGAIN")
     [ "$passed" = ${#failed[@]} ] || return 1
-    printf 'FLAKY (passed only on retry): %s\n' "${failed[@]}" >>"$ALONE"
+    for name in "${failed[@]}"; do sed -n "s/^$name  */FLAKY (passed only on retry): $name: /p" tests/retries.txt; done >>"$ALONE"
 }
 
 tests_or_again() {

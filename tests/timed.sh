@@ -6,7 +6,7 @@ set -euo pipefail
 lane=main
 case ${1##*/} in
 # Tests with processes and containers of their own wait much of the time: as many run side by side as the harness has places.
-api-* | docker-* | e2e-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-5} ;;
+api-* | docker-* | e2e-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} ;;
 # Those of consensus wait for timeouts.
 berth_controller-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))} ;;
 # The model knows no clock. Its tests run beside all others, whenever those leave a core idle.

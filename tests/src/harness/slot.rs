@@ -20,7 +20,7 @@ use super::watchdog::{LIMIT, Watchdog};
 
 /// As many tests as run side by side, see [`turn`]: most of their time goes by waiting, and beyond this number two cores are
 /// late for the timeouts that tests are about.
-const PLACES: usize = 5;
+const PLACES: usize = 4;
 static TURNS: Semaphore = Semaphore::const_new(PLACES);
 
 const SLOTS: u8 = 100;
