@@ -2,7 +2,7 @@
 
 use berth_proto::agent::v1::PersistentVolume;
 
-use crate::runtime::{Listed, label};
+use crate::runtime::{Error, Listed, Runtime, Status, label};
 
 pub mod registry;
 pub mod tool;
@@ -12,7 +12,48 @@ mod tree;
 /// The attribute that ECS requires for `configuredAtLaunch` volumes.
 pub const LAUNCH_CAPABILITY: &str = "ecs.capability.storage.ebs-task-volume-attach";
 
-/// Whether a container belongs to a task with this volume.
-pub(crate) fn is_used_by(volume: &PersistentVolume, container: &Listed) -> bool {
+/// The containers of the tasks that have one of these volumes, with their current status.
+///
+/// Docker's list can show a container as running after its exit event, so those are inspected.
+pub(crate) async fn containers(
+    runtime: &dyn Runtime,
+    volumes: &[PersistentVolume],
+) -> Result<Vec<Listed>, Error> {
+    let mut containers = runtime.list().await?;
+    containers.retain(|container| volumes.iter().any(|volume| is_used_by(volume, container)));
+    for container in containers.iter_mut().filter(|container| container.status == Status::Running) {
+        let current = runtime.inspect(&container.runtime_id).await?;
+        container.status = current.map_or(Status::Exited, |current| current.status);
+    }
+    Ok(containers)
+}
+
+fn is_used_by(volume: &PersistentVolume, container: &Listed) -> bool {
     container.labels.get(label::VOLUMES).is_some_and(|names| names.split(',').any(|name| name == volume.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use berth_process::clock::Clock;
+    use berth_process::entropy::Entropy;
+
+    use super::*;
+    use crate::runtime::Launch;
+    use crate::runtime::sim::{Options, Sim};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_container_that_an_outdated_list_shows_as_running_has_exited() {
+        let options = Options { list_latency: Duration::from_secs(2), ..Options::default() };
+        let sim = Sim::new(options, Clock::simulated(1_000), Entropy::seeded(1));
+        let labels = [(label::VOLUMES.to_owned(), "rows".to_owned())].into();
+        let id = sim.create(&Launch { labels, ..Launch::default() }).await.unwrap();
+        sim.start(&id).await.unwrap();
+        let volumes = [PersistentVolume { name: "rows".to_owned(), ..PersistentVolume::default() }];
+        assert_eq!(containers(&sim, &volumes).await.unwrap()[0].status, Status::Running);
+
+        let (found, ()) = tokio::join!(biased; containers(&sim, &volumes), async { sim.exit(&id, 0) });
+        assert_eq!(found.unwrap()[0].status, Status::Exited);
+    }
 }

@@ -146,13 +146,7 @@ impl Volumes {
     }
 
     async fn containers(&self, volume: &wire::PersistentVolume) -> Result<Vec<runtime::Listed>, Broken> {
-        Ok(self
-            .runtime
-            .list()
-            .await?
-            .into_iter()
-            .filter(|it| crate::volume::is_used_by(volume, it))
-            .collect())
+        Ok(crate::volume::containers(&*self.runtime, std::slice::from_ref(volume)).await?)
     }
 }
 

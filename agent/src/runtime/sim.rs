@@ -279,16 +279,17 @@ impl Runtime for Sim {
     }
 
     async fn list(&self) -> Result<Vec<Listed>, Error> {
-        if !self.options.list_latency.is_zero() {
-            tokio::time::sleep(self.options.list_latency).await;
-        }
-        let state = self.up()?;
-        let listed = state.containers.iter().map(|(id, container)| Listed {
+        let entry = |(id, container): (&String, &world::Simulated)| Listed {
             runtime_id: id.clone(),
             labels: container.labels(),
             status: container.status,
-        });
-        Ok(listed.collect())
+        };
+        let listed = self.up()?.containers.iter().map(entry).collect();
+        // As with Docker, the list may be outdated when it arrives.
+        if !self.options.list_latency.is_zero() {
+            tokio::time::sleep(self.options.list_latency).await;
+        }
+        Ok(listed)
     }
 
     fn events(&self) -> BoxStream<'static, Event> {

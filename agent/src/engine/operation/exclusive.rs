@@ -51,9 +51,9 @@ impl Operator {
                     .labels
                     .get(label::TASK)
                     .is_some_and(|id| !self.ledger.manifest().tasks.contains_key(id))
-                && task.volumes.iter().any(|volume| crate::volume::is_used_by(volume, container))
         };
-        match self.within(&VOLUME, || self.runtime.list()).await?.iter().find(is_stray) {
+        let containers = || crate::volume::containers(&*self.runtime, &task.volumes);
+        match self.within(&VOLUME, containers).await?.iter().find(is_stray) {
             Some(stray) => Err(format!(
                 "ResourceInitializationError: container {} is still using a volume of this task",
                 stray.runtime_id

@@ -15,7 +15,8 @@ use super::script::Script;
 use crate::runtime::{Container, Error, Event, Launch, Status, label};
 
 /// Labels worth their memory: an agent knows its containers by them.
-const KEPT_LABELS: [&str; 9] = [
+const KEPT_LABELS: [&str; 10] = [
+    label::VOLUMES,
     label::CLUSTER,
     label::CONTAINER_NAME,
     label::TASK_ARN,
