@@ -131,7 +131,33 @@ fn event(entry: &HistoryEntry) -> pb::Event {
         cluster: entry.cluster.to_string(),
         resource_kind: entry.kind.clone(),
         resource_id: entry.id.clone(),
-        message: entry.message.clone(),
+        message: reworded(&entry.message),
         service: entry.service.as_ref().map(ToString::to_string).unwrap_or_default(),
+    }
+}
+
+/// Rewords the messages that `apply` stores, which must stay the same bytes on controllers of every version.
+fn reworded(message: &str) -> String {
+    const PHRASES: [(&str, &str); 3] = [
+        (" is to stop: ", " is stopping: "),
+        (" waits for a place", " is queued for capacity"),
+        (" has no agent for now: it ended in order", " is disconnected: its agent shut down"),
+    ];
+    let found = PHRASES.into_iter().find(|(stored, _)| message.contains(stored));
+    found.map_or_else(|| message.to_owned(), |(stored, shown)| message.replacen(stored, shown, 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::reworded;
+
+    #[test]
+    fn stored_messages_are_shown_in_standard_terms() {
+        assert_eq!(
+            reworded("task 1 is to stop: it waits for a place"),
+            "task 1 is stopping: it waits for a place"
+        );
+        assert_eq!(reworded("task 1 of job:1 waits for a place"), "task 1 of job:1 is queued for capacity");
+        assert_eq!(reworded("task 1 is RUNNING on 2"), "task 1 is RUNNING on 2");
     }
 }
