@@ -34,7 +34,6 @@ LIMITED = {
     "iam.ListServiceSpecificCredentials": EMPTY,
     "iam.ListSigningCertificates": EMPTY,
     "iam.ListVirtualMFADevices": EMPTY,
-    "sts.AssumeRole": "Does not check the trust policy or restrict permissions",
 }
 
 OPERATIONS = """\
