@@ -176,7 +176,7 @@ pub async fn run<L: Listen>(
         readiness: readiness.clone(),
         shutdown: shutdown.clone(),
     };
-    let consensus = Consensus::start(setup).await?;
+    let consensus = Box::pin(Consensus::start(setup)).await?;
     let audit =
         Audit::start((directory.as_deref(), config.audit_mib), identity, &consensus, &entropy, &shutdown)?;
     let watched = consensus.clone();

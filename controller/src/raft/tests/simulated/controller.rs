@@ -37,7 +37,7 @@ pub(super) struct Shared {
 pub(super) async fn run(shared: Arc<Shared>) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     let shutdown = Shutdown::new();
-    let consensus = Consensus::start(shared.setup(&shutdown)).await?;
+    let consensus = Box::pin(Consensus::start(shared.setup(&shutdown))).await?;
     let service = PeerService::server(consensus.clone(), Arc::new(NoSessions));
     let (routes, scope) = (tonic::service::Routes::new(service), shutdown.clone());
     shutdown.spawn("server", OnError::Shutdown, async move {
