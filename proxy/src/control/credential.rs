@@ -12,7 +12,7 @@ use tonic::Status;
 pub(crate) fn maintain(credential: Credential, shutdown: &Shutdown) {
     let token = shutdown.token().clone();
     shutdown.spawn("credential", OnError::Shutdown, async move {
-        token.run_until_cancelled_owned(credential.maintain(refresh)).await;
+        token.run_until_cancelled_owned(Box::pin(credential.maintain(refresh))).await;
         Ok::<(), Infallible>(())
     });
 }
