@@ -48,7 +48,8 @@ def work():
 work()
 refused(DENIED, its_ecs.delete_cluster, cluster="other")
 # Asking for a wildcard does not earn one.
-its_ecs.describe_clusters(clusters=["*"])
+refused("InvalidParameterException", its_ecs.describe_clusters, clusters=["*"])
+refused("ResourceNotFoundException", its_secrets.get_secret_value, SecretId="*")
 
 suggested = berth("iam", "suggest", "job")
 assert suggested.returncode == 0 and "--include-denied" in suggested.stderr, suggested

@@ -206,7 +206,9 @@ impl Trail {
         }
         let caller = call.principal.as_ref().filter(|principal| !is_internal(principal));
         let caller = caller.map(|principal| principal_name(principal, &self.0.scope));
-        for (role, check) in &call.checks {
+        // A malformed name is authorised on `*`. That must not widen a suggested policy.
+        let has_failed = call.failure.is_some() && !call.is_denial();
+        for (role, check) in call.checks.iter().filter(|(_, check)| !(has_failed && check.resource == "*")) {
             let role = role.as_deref().map(|role| format!("role/{}", last_segment(role)));
             let Some(principal) = role.as_ref().or(caller.as_ref()) else { continue };
             let entry = self.0.activities.lock().note(principal, check, call.time_ms);

@@ -75,6 +75,13 @@ impl Suggest {
             );
         }
         let policy = policy(&used);
+        let broad = policy.statement.iter().filter(|statement| statement.resource.contains("*"));
+        let broad: Vec<_> = broad.flat_map(|statement| statement.action.iter().copied()).collect();
+        if !broad.is_empty() {
+            context
+                .output
+                .note(&format!("Allowed on all resources, because a call named none: {}", broad.join(", ")));
+        }
         context.output.document(
             &policy,
             || {
