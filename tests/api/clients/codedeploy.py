@@ -93,8 +93,8 @@ assert weights()[groups[1]] == 100, weights()
 deploy.continue_deployment(deploymentId=id, deploymentWaitType="READY_WAIT")
 until("some get it", lambda: weights() == {groups[0]: 10, groups[1]: 90})
 assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"])["deployments"] == [id]
-assert deploy.list_deployments(createTimeRange={"start": "2020-01-01"})["deployments"] == [id]
-assert deploy.list_deployments(createTimeRange={"end": "2020-01-01"})["deployments"] == []
+assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"], createTimeRange={"start": "2020-01-01"})["deployments"] == [id]
+assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"], createTimeRange={"end": "2020-01-01"})["deployments"] == []
 deploy.stop_deployment(deploymentId=id, autoRollbackEnabled=True)
 until("it is back", lambda: status() == "Stopped")
 assert weights() == {groups[0]: 0, groups[1]: 100}, weights()
