@@ -59,7 +59,7 @@ async fn a_full_disk_ends_nobody_and_all_goes_on_once_it_has_room() {
     fleet.scale("web", 3).await.unwrap();
     until("the agent refuses what is new, and says why", SOON, async || {
         let tasks = fleet.berth(&["task", "list", "--all", "--output", "json"]).await?;
-        ensure!(fleet.is_running(agent) && tasks.contains("agent's data disk is full"), "{tasks}");
+        ensure!(fleet.is_running(agent) && tasks.contains("data directory is full"), "{tasks}");
         Ok(())
     })
     .await;
