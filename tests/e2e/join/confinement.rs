@@ -36,9 +36,10 @@ type Session = Streaming<wire::ControllerMessage>;
 
 /// Opens a session, which sends heartbeats until it is dropped.
 async fn session(channel: &Channel, signer: Signer, hello: wire::Hello) -> Result<Session, Status> {
-    let heartbeats = stream::repeat(()).then(|()| async {
-        tokio::time::sleep(Duration::from_millis(250)).await;
-        Message::Heartbeat(wire::Heartbeat {})
+    let ticks = tokio::time::interval(Duration::from_millis(250));
+    let heartbeats = stream::unfold(ticks, |mut ticks| async move {
+        ticks.tick().await;
+        Some((Message::Heartbeat(wire::Heartbeat {}), ticks))
     });
     let messages = stream::iter([Message::Hello(hello)]).chain(heartbeats);
     let messages = messages.map(|message| wire::AgentMessage { message: Some(message) });
