@@ -8,7 +8,7 @@ use crate::acm::limits::CERTIFICATES;
 use crate::acm::{self, Certificate, arn, in_use};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
-use crate::core::page::{self, Order};
+use crate::core::page::{self, Order, Page};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
@@ -273,7 +273,21 @@ pub fn list(
         imported_at: one.imported_at,
     };
     let bounds = page::parse(request.next_token.as_deref(), None, allowed)?;
-    Ok(bounds.cut(wanted.map(summary), Order::Ascending, |one| one.certificate_arn().to_owned()))
+    let order = match (request.sort_by(), request.sort_order()) {
+        ("", "") | ("CREATED_AT", "ASCENDING") => Order::Ascending,
+        ("CREATED_AT", "DESCENDING") => Order::Descending,
+        _ => {
+            let text =
+                "SortBy must be CREATED_AT, and SortOrder ASCENDING or DESCENDING. Give both or neither.";
+            return Err(ApiError::new(Exception::Validation, text));
+        }
+    };
+    let key = |one: &pb::CertificateDetail| match one.created_at.filter(|_| !request.sort_by().is_empty()) {
+        Some(at) => format!("{:012}.{:09} {}", at.seconds, at.nanos, one.certificate_arn()),
+        None => one.certificate_arn().to_owned(),
+    };
+    let Page { items, next_token } = bounds.cut(wanted, order, key);
+    Ok(Page { items: items.into_iter().map(summary).collect(), next_token })
 }
 
 /// DeleteCertificate.

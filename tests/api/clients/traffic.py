@@ -199,6 +199,12 @@ assert "shop.example" in described["SubjectAlternativeNames"] and (described["St
 assert acm.get_certificate(CertificateArn=certificate)["Certificate"] == os.environ["CERTIFICATE"]
 assert acm.list_tags_for_certificate(CertificateArn=certificate)["Tags"] == [{"Key": "a", "Value": "b"}]
 assert [it["CertificateArn"] for it in acm.list_certificates()["CertificateSummaryList"]] == [certificate]
+later = [acm.import_certificate(**brought)["CertificateArn"] for _ in range(4)]
+pages = acm.get_paginator("list_certificates").paginate(SortBy="CREATED_AT", SortOrder="DESCENDING", PaginationConfig={"PageSize": 2})
+times = [acm.describe_certificate(CertificateArn=arn)["Certificate"]["CreatedAt"] for arn in pages.search("CertificateSummaryList[].CertificateArn")]
+assert len(times) == 5 and times == sorted(times, reverse=True), times
+for extra in later:
+    acm.delete_certificate(CertificateArn=extra)
 # Targets may speak TLS as well, with whatever certificate.
 with tempfile.NamedTemporaryFile("w") as pem:
     pem.write(os.environ["CERTIFICATE"] + os.environ["PRIVATE_KEY"])
