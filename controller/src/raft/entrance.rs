@@ -3,6 +3,7 @@
 //! | What is found | What follows |
 //! |---|---|
 //! | nothing, and a cluster that has a leader answers | it is joined, also by who was told to begin one |
+//! | nothing, and a cluster without a leader responds | it waits for a leader instead of creating a second cluster |
 //! | damaged data, or older than what was acknowledged | it is set aside, and the others fill this controller again |
 //! | the same, and nobody leads | it waits for a leader, and neither votes nor serves |
 //! | the same, and there are no others | refused, with the ways out |
@@ -161,7 +162,11 @@ async fn settle(
 ) -> Result<(Verdict, Vec<Heard>), StartError> {
     let mut told: Option<Instant> = None;
     loop {
-        let heard = greeting::greet(peers, request, others.clone()).await;
+        let heard = if own.may_bootstrap() {
+            greeting::greet_before_bootstrap(peers, request, others.clone()).await
+        } else {
+            greeting::greet(peers, request, others.clone()).await
+        };
         let reason = match judge(own, &heard) {
             Verdict::Wait(reason) => reason,
             verdict => return Ok((verdict, heard)),
@@ -190,7 +195,18 @@ fn judge(own: &Own, heard: &[Heard]) -> Verdict {
             )),
         };
     }
-    let Some(leader) = leader else { return Verdict::GoOn };
+    let Some(leader) = leader else {
+        // Older controllers show their cluster only by naming its leader.
+        let member = heard.iter().find(|one| one.answer.has_cluster || one.answer.leader_id != 0);
+        return match member.filter(|_| own.may_bootstrap()) {
+            Some(member) => Verdict::Wait(format!(
+                "the controller at {} belongs to this cluster, which has no leader. This controller has no data and \
+                 will join once there is one; if the quorum is permanently lost, start a survivor with --recover",
+                member.address
+            )),
+            None => Verdict::GoOn,
+        };
+    };
     let answer = &leader.answer;
     match own.last {
         None => Verdict::Join,
@@ -264,6 +280,15 @@ fn keep_to_owner(dir: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
+// === impl Own ===
+
+impl Own {
+    /// Whether it would create a new cluster, given `--bootstrap`.
+    fn may_bootstrap(&self) -> bool {
+        self.last.is_none() && self.damage.is_none() && !self.joins
+    }
+}
+
 // === impl Stores ===
 
 impl Stores {
@@ -300,6 +325,7 @@ mod tests {
             takes_part,
             acknowledged,
             level: 0,
+            has_cluster: true,
         };
         let follower =
             GreetResponse { controller_id: 3, takes_part: false, acknowledged: None, ..answer.clone() };
@@ -309,6 +335,19 @@ mod tests {
 
     fn own(last: Option<u64>) -> Own {
         Own { last, ..Own::default() }
+    }
+
+    #[test]
+    fn an_empty_controller_does_not_bootstrap_beside_a_cluster_without_a_leader() {
+        let heard = |has_cluster, leader_id| {
+            let answer =
+                GreetResponse { controller_id: 3, has_cluster, leader_id, ..GreetResponse::default() };
+            [Heard { address: "c:1".to_owned(), answer }]
+        };
+        assert!(matches!(judge(&own(None), &heard(true, 0)), Verdict::Wait(_)), "an election");
+        assert!(matches!(judge(&own(None), &heard(false, 2)), Verdict::Wait(_)), "an older follower");
+        assert_eq!(judge(&own(None), &heard(false, 0)), Verdict::GoOn, "another new controller");
+        assert_eq!(judge(&own(Some(9)), &heard(true, 0)), Verdict::GoOn, "it is needed for the quorum");
     }
 
     #[test]

@@ -39,6 +39,8 @@ pub(super) struct Superseded {
 
 /// How long a controller may take to answer. Where nothing listens the refusal comes at once.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The same before a bootstrap. It delays the first start of a cluster whose other hosts drop packets.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Between two attempts to find the others.
 const BACKOFF_BASE: Duration = Duration::from_millis(200);
@@ -49,17 +51,40 @@ const SILENT_PERIOD: Duration = Duration::from_secs(10);
 
 /// Greets whoever is at these addresses, and the leader that they name.
 pub(super) async fn greet(peers: &Peers, request: &GreetRequest, addresses: BTreeSet<String>) -> Vec<Heard> {
-    let mut heard = greet_each(peers, request, &addresses).await;
+    greet_within(PATIENCE, peers, request, addresses).await
+}
+
+/// The same for a controller that creates a new cluster if it finds none. It must not take a slow controller for an absent one.
+pub(super) async fn greet_before_bootstrap(
+    peers: &Peers,
+    request: &GreetRequest,
+    addresses: BTreeSet<String>,
+) -> Vec<Heard> {
+    greet_within(BOOTSTRAP_TIMEOUT, peers, request, addresses).await
+}
+
+async fn greet_within(
+    timeout: Duration,
+    peers: &Peers,
+    request: &GreetRequest,
+    addresses: BTreeSet<String>,
+) -> Vec<Heard> {
+    let mut heard = greet_each(timeout, peers, request, &addresses).await;
     let leaders = heard.iter().map(|one| one.answer.leader_address.clone());
     let unheard = leaders.filter(|leader| !leader.is_empty() && !addresses.contains(leader)).collect();
-    heard.extend(greet_each(peers, request, &unheard).await);
+    heard.extend(greet_each(timeout, peers, request, &unheard).await);
     heard
 }
 
-async fn greet_each(peers: &Peers, request: &GreetRequest, addresses: &BTreeSet<String>) -> Vec<Heard> {
+async fn greet_each(
+    timeout: Duration,
+    peers: &Peers,
+    request: &GreetRequest,
+    addresses: &BTreeSet<String>,
+) -> Vec<Heard> {
     let greetings = addresses.iter().map(async |address| {
         let mut client = peers.client(address);
-        let answered = tokio::time::timeout(PATIENCE, client.greet(request.clone())).await;
+        let answered = tokio::time::timeout(timeout, client.greet(request.clone())).await;
         let answer = answered.ok()?.ok()?.into_inner();
         (answer.controller_id != request.controller_id).then(|| Heard { address: address.clone(), answer })
     });
@@ -99,6 +124,7 @@ impl Consensus {
             takes_part,
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
             level: level::KNOWN,
+            has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
         }
     }
 

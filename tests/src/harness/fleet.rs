@@ -42,7 +42,9 @@ pub use shifted::Pair;
 const BACKGROUND: [&str; 1] = ["a controller is unreachable"];
 
 /// Warnings that follow when a process or a host goes away and comes back.
-const DISTURBANCE: [&str; 2] = [
+const DISTURBANCE: [&str; 3] = [
+    // A controller without data waits until the others have elected a leader.
+    "this controller cannot join the cluster yet",
     // On a busy machine it may take seconds until another one leads.
     "cannot reach the leader; disconnecting agents",
     // All that was cancelled while a peer was cut off reaches it at once: when that is too much it begins a new
