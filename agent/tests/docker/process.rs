@@ -3,6 +3,7 @@
 use std::convert::identity;
 
 use berth_agent::runtime::Runtime as _;
+use berth_process::clock::Clock;
 use berth_proto::ecs::v1::{self as ecs, HealthStatus, TaskStopCode};
 use futures::{StreamExt as _, stream};
 
@@ -15,6 +16,7 @@ async fn a_kill_for_memory_is_told_as_such() {
     let mut greedy = shell("greedy", "sleep 1; exec tail /dev/zero");
     greedy.memory = Some(16);
     greedy.linux_parameters = Some(ecs::LinuxParameters { max_swap: Some(0), ..Default::default() });
+    let began_ms = Clock::system().unix_ms();
     let id = host.want(task(vec![greedy])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(stopped.containers[0].exit_code, Some(137));
@@ -22,7 +24,7 @@ async fn a_kill_for_memory_is_told_as_such() {
 
     // Docker sometimes leaves OOMKilled false, so its events have to say the same.
     let runtime_id = &stopped.containers[0].runtime_id;
-    let has_event = (0..20).map(|_| host.runtime.reports_out_of_memory(runtime_id, 0));
+    let has_event = (0..20).map(|_| host.runtime.reports_out_of_memory(runtime_id, began_ms));
     assert!(stream::iter(has_event).any(identity).await);
 }
 

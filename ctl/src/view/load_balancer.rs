@@ -220,7 +220,9 @@ mod tests {
             groups: vec![Group { arn: arn.into(), targets: vec![target] }],
         };
         let text = details(&known).render(Surface::default());
-        for expected in ["path is /a/*", "forward to web", "answer 404", "10.0.0.1:80", "codes: [503]"] {
+        for expected in
+            ["path is /a/*", "forward to web", "fixed response 404", "10.0.0.1:80", "codes: [503]"]
+        {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         assert!(table(&[known]).render(Surface::default()).contains("0/1"));

@@ -125,7 +125,7 @@ fn no_request_or_response_of_the_schema_leaks_a_canary() {
         let response = filled(&operation.output, 0);
         let (elements, resources) = (redact::response(&response), resource::returned(&response));
         let all = format!("{} {elements} {resources:?}", redacted.parameters);
-        assert!(!all.contains("canary"), "{}: {all}", operation.name);
+        assert!(!all.contains(CANARY), "{}: {all}", operation.name);
         hidden += usize::from(redacted.hides);
     }
     assert!(hidden > 100, "only {hidden} requests had something to hide");
