@@ -41,7 +41,7 @@ export function useData(load, depends, concerns = () => true, period_ms = 0) {
       timer = setTimeout(() => {
         isLoading = false;
         if (isStale || isPassing) run();
-      }, Math.max(isPassing ? 2000 : 250, 4 * (performance.now() - began)));
+      }, isPassing ? 2000 : Math.max(250, 4 * (performance.now() - began)));
     };
     reload.current = run;
     setState(before => before.data && { ...before, fault: undefined } || {});
