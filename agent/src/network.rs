@@ -161,6 +161,8 @@ impl Network {
             };
             match outcome {
                 Ok(()) => told.clear(),
+                // The shutdown has closed the netlink connection.
+                Err(_) if token.is_cancelled() => return,
                 // The same again says nothing new.
                 Err(error) if error == told => {}
                 Err(error) => {

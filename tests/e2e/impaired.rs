@@ -104,7 +104,11 @@ async fn credentials_outlive_the_agent_while_no_controller_runs() {
     assert_eq!(credentials().await.unwrap(), first, "while the agent is stopped");
     assert_eq!(ask(endpoint, variable, "0", None).await.unwrap().0, 503, "a wrong id gets none");
     fleet.start(agent).await;
-    assert_eq!(ask(endpoint, variable, "0", None).await.unwrap().0, 400, "the agent serves again");
+    until("the agent serves again", SOON, async || {
+        ensure!(ask(endpoint, variable, "0", None).await?.0 == 400, "the standby responds");
+        Ok(())
+    })
+    .await;
     assert_eq!(credentials().await.unwrap(), first);
     fleet.kill(agent);
     assert_eq!(until("they are served after a crash", SOON, &credentials).await, first);
