@@ -8,6 +8,7 @@ import { Search } from './search.js';
 import { Start } from './start.js';
 import { Service, Services } from './services.js';
 import { Task, Tasks } from './tasks.js';
+import { Images } from './images.js';
 import { Instances } from './instances.js';
 import { LogsPage } from './logs.js';
 import { Terminal } from './terminal.js';
@@ -22,6 +23,7 @@ const PAGES = {
   volumes: [Volumes, 'Volumes'],
   logs: [LogsPage, 'Logs'],
   definitions: [Definitions, 'Task definitions'],
+  images: [Images, 'Images'],
   balancers: [Balancers, 'Load balancers'],
   alarms: [Alarms, 'Alarms'],
   values: [Names, 'Secrets and parameters'],
@@ -33,6 +35,7 @@ const PAGES = {
 /** The request without which a page has nothing to show. */
 const NEEDS = {
   definitions: ['ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies'],
+  images: ['ecr.v1.Registries/DescribeRepositories'],
   audit: ['cloudtrail.v1.Trails/LookupEvents'],
   balancers: ['elb.v2.LoadBalancers/DescribeLoadBalancers'],
   alarms: ['cloudwatch.v1.Alarms/DescribeAlarms'],

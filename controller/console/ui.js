@@ -25,7 +25,7 @@ export const OFTEN_MS = 10000;
  * What `load` gives, and again whenever something changes that `concerns` says matters, or after a `period`. What was there stays
  * until the new is there, and a page that is hard to load is loaded less often.
  */
-export function useData(load, depends, concerns = () => true, period_ms = 0) {
+export function useData(load, depends, concerns = _change => true, period_ms = 0) {
   const [state, setState] = useState({});
   const reload = useRef(() => {});
   useEffect(() => {

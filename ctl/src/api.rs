@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use berth_proto::admin::v1::{DescribeNamesRequest, ServiceName};
 use berth_proto::cloudwatch::v1::ListMetricsRequest;
 use berth_proto::discovery::v1::ListNamespacesRequest;
+use berth_proto::ecr::v1::{DescribeImagesRequest, DescribeRepositoriesRequest};
 use berth_proto::ecs::v1::{
     DescribeClustersRequest, DescribeClustersResponse, DescribeContainerInstancesRequest,
     DescribeContainerInstancesResponse, DescribeServiceDeploymentsRequest, DescribeServiceRevisionsRequest,
@@ -64,6 +65,8 @@ paged! {
     DescribeParametersRequest.parameters: berth_proto::ssm::v1::ParameterMetadata;
     ListMetricsRequest.metrics: berth_proto::cloudwatch::v1::Metric;
     ListNamespacesRequest.namespaces: berth_proto::discovery::v1::NamespaceSummary;
+    DescribeRepositoriesRequest.repositories: berth_proto::ecr::v1::Repository;
+    DescribeImagesRequest.image_details: berth_proto::ecr::v1::ImageDetail;
     ListSecretsRequest.secret_list: berth_proto::secretsmanager::v1::SecretListEntry;
 }
 

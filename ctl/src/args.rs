@@ -11,7 +11,8 @@ const EXAMPLES: &str = "\
 Start here:
   berth dev                                      start a local cluster
   berth run --image alpine -- echo hello         run a one-off task
-  berth up web --image shop/web --port 5000      deploy a web service
+  berth up web .                                 build and deploy a web service
+  berth up web --image shop/web --port 5000      deploy an existing image
   berth task-definition register -f web.json     register an ECS task definition
   berth service create web -t web -n 3 --wait    create a service with three tasks
   berth apply -f compose.yaml                    deploy a Compose file
@@ -119,7 +120,7 @@ pub(crate) enum Command {
     Console(cmd::console::Console),
     /// Run a task, print its output and exit with its exit code
     Run(cmd::run::Run),
-    /// Deploy a web service from an image and print its URL
+    /// Deploy a web service from a Dockerfile or an image, and print its URL
     Up(cmd::up::Up),
     /// Apply a Compose file or manifest
     Apply(cmd::apply::Apply),
@@ -179,6 +180,9 @@ pub(crate) enum Command {
     /// Rotate the CA and the keys in controller.json
     #[command(subcommand)]
     Rotate(cmd::rotate::Rotate),
+    /// Manage images in the cluster's registry
+    #[command(subcommand, alias = "images")]
+    Image(cmd::image::Image),
     /// Manage persistent volumes
     #[command(subcommand, alias = "volumes")]
     Volume(cmd::volume::Volume),
@@ -251,6 +255,11 @@ mod tests {
             "berth dev --controllers 3 --agents 3 --zones a,b,c --detach",
             "berth dev down",
             "berth up web --min 2 --max 4",
+            "berth up web . -f docker/Dockerfile --build-arg A=b --platform linux/arm64 -- serve",
+            "berth up web -- serve",
+            "berth image push web:1 shop/web:1",
+            "berth image ls",
+            "berth image rm web:1 web:2 --force",
             "berth up web --least 2 --most 4",
             "berth init --dir /tmp/x --endpoint a:1,b:2",
             "berth cluster ls",
@@ -323,6 +332,10 @@ mod tests {
     fn wrong_usage_is_refused() {
         let lines = [
             "berth",
+            "berth up web . --image web",
+            "berth up web --target release",
+            "berth image push --archive web.tar",
+            "berth image delete Web",
             "berth service scale web",
             "berth service wait",
             "berth svc scale web many",

@@ -40,6 +40,9 @@ pub(crate) type Signed = InterceptedService<Channel, Signature>;
 /// Longer than any call takes that does not wait; a controller that needs more is not well.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The same for a part of a layer on a slow link, and for replicating a large layer. Keep-alives detect a dead peer sooner.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
 /// How long a call is repeated while controllers answer that they cannot serve, as during an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -68,6 +71,7 @@ pub(crate) struct Client {
     /// Makes a connection that nobody else uses.
     connect: Connect,
     patient: bool,
+    call_timeout: Duration,
 }
 
 type Connect = Arc<dyn Fn(&str) -> Signed + Send + Sync>;
@@ -130,12 +134,31 @@ impl Client {
             .endpoints
             .iter()
             .map(|address| Controller { address: address.clone(), channel: connect(address) });
-        Self { controllers: controllers.collect(), preferred: Arc::default(), connect, patient: false }
+        Self {
+            controllers: controllers.collect(),
+            preferred: Arc::default(),
+            connect,
+            patient: false,
+            call_timeout: CALL_TIMEOUT,
+        }
     }
 
     /// The same client, for waits: it endures controllers that are away for a while.
     pub(crate) fn patient(&self) -> Self {
         Self { patient: true, ..self.clone() }
+    }
+
+    /// A client for large requests. It has connections of its own, so that they delay no other call.
+    pub(crate) fn for_transfers(&self) -> Self {
+        let own = |one: &Controller| Controller {
+            address: one.address.clone(),
+            channel: (self.connect)(&one.address),
+        };
+        Self {
+            controllers: self.controllers.iter().map(own).collect(),
+            call_timeout: TRANSFER_TIMEOUT,
+            ..self.clone()
+        }
     }
 
     /// Calls one operation.
@@ -216,7 +239,7 @@ impl Client {
             for step in 0..self.controllers.len() {
                 let index = (first + step) % self.controllers.len();
                 let controller = &self.controllers[index];
-                match outcome(repeat, timeout(CALL_TIMEOUT, send(controller)).await) {
+                match outcome(repeat, self.call_timeout, timeout(self.call_timeout, send(controller)).await) {
                     Ok(answer) => {
                         self.preferred.store(index, Ordering::Relaxed);
                         return Ok(answer);
@@ -279,6 +302,7 @@ fn told(refusals: &[(&str, String)]) -> String {
 
 fn outcome<T>(
     repeat: Repeat,
+    limit: Duration,
     answer: Result<Result<T, Status>, tokio::time::error::Elapsed>,
 ) -> Result<T, Refusal> {
     match answer {
@@ -295,10 +319,10 @@ fn outcome<T>(
         }
         Ok(Err(status)) => Err(Refusal::Final(from_status(&status))),
         Err(_) if repeat == Repeat::Safe => {
-            Err(Refusal::Elsewhere { reason: format!("no response in {CALL_TIMEOUT:?}"), unreachable: true })
+            Err(Refusal::Elsewhere { reason: format!("no response in {limit:?}"), unreachable: true })
         }
         Err(_) => Err(Refusal::Final(
-            Failure::timed_out(format!("the controller did not respond within {CALL_TIMEOUT:?}"))
+            Failure::timed_out(format!("the controller did not respond within {limit:?}"))
                 .hint("the request may have taken effect: check before you retry it"),
         )),
     }

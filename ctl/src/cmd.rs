@@ -20,6 +20,7 @@ pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod host;
 pub(crate) mod iam;
+pub(crate) mod image;
 pub(crate) mod init;
 pub(crate) mod instance;
 pub(crate) mod join;
@@ -73,6 +74,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::JoinToken(token) => Box::pin(token.run(context)).await,
         Command::Join(join) => Box::pin(join.run(context)).await,
         Command::Rotate(rotate) => Box::pin(rotate.run(context)).await,
+        Command::Image(image) => Box::pin(image.run(context)).await,
         Command::Volume(volume) => Box::pin(volume.run(context)).await,
         Command::Controller(controller) => Box::pin(controller.run(context)).await,
         Command::Backup(backup) => Box::pin(backup.run(context)).await,

@@ -99,6 +99,11 @@ impl Failure {
         Self { silent: true, ..Self::new(Exit::Success, "standard output is closed") }
     }
 
+    /// Whether the cluster responded with this AWS exception.
+    pub(crate) fn is(&self, exception: &str) -> bool {
+        self.message == exception || self.message.ends_with(&format!("({exception})"))
+    }
+
     /// Names the remedy.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -13,6 +13,7 @@ mod context;
 mod details;
 mod dev;
 mod failure;
+mod image;
 mod input;
 mod json;
 mod logs;

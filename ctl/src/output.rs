@@ -112,6 +112,11 @@ impl Output {
         self.live && !self.quiet
     }
 
+    /// True with `--quiet`.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.quiet
+    }
+
     /// What tables are to be fitted to.
     pub(crate) fn surface(&self) -> Surface {
         Surface { width: self.width, color: self.color, wide: self.format == Format::Wide }

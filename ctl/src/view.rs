@@ -5,6 +5,7 @@ pub(crate) mod alarm;
 pub(crate) mod chart;
 pub(crate) mod cluster;
 pub(crate) mod host;
+pub(crate) mod image;
 pub(crate) mod instance;
 pub(crate) mod key;
 pub(crate) mod load;

@@ -38,6 +38,7 @@ const FILES: &[(&str, &[u8])] = &files![
     "hooks.js",
     "htm.js",
     "icon.svg",
+    "images.js",
     "instances.js",
     "lines.js",
     "logs.js",

@@ -180,6 +180,7 @@ impl Touched {
             Change::AccessKey(id) => touched("accessKey", id),
             Change::SecurityGroup(id) => touched("securityGroup", id),
             Change::Alarm(name) => touched("alarm", name),
+            Change::Repository(name) => touched("repository", name),
             Change::History => touched("history", &""),
             // What an agent is told is nothing that a page shows.
             Change::Manifest(_) => return None,

@@ -13,6 +13,7 @@ use berth_model::iam::access_key::Role;
 use berth_proto::admin::v1 as admin;
 use berth_proto::cloudwatch::v1 as cloudwatch;
 use berth_proto::ec2::v1 as ec2;
+use berth_proto::ecr::v1 as ecr;
 use berth_proto::ecs::v1 as ecs;
 use http::StatusCode;
 
@@ -111,6 +112,10 @@ impl Console {
             Change::Alarm(name) => may(
                 "/berth.cloudwatch.v1.Alarms/DescribeAlarms",
                 &cloudwatch::DescribeAlarmsRequest { alarm_names: one(name), ..Default::default() },
+            ),
+            Change::Repository(name) => may(
+                "/berth.ecr.v1.Registries/DescribeRepositories",
+                &ecr::DescribeRepositoriesRequest { repository_names: one(name), ..Default::default() },
             ),
             // It names nothing.
             Change::History => true,

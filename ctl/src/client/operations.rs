@@ -108,6 +108,7 @@ macro_rules! streams {
     )* };
 }
 
+mod ecr;
 mod host;
 
 fn safe<R>(_: &R) -> Repeat {

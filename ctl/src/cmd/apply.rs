@@ -6,10 +6,12 @@ use clap::Args;
 
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::image::Mode;
 use crate::input;
 use crate::output::Ink;
 use crate::wait::WaitArgs;
 
+mod build;
 mod change;
 mod compose;
 mod condition;
@@ -53,7 +55,10 @@ pub(crate) struct Apply {
     /// Delete services of the project that are no longer in the file
     #[arg(long)]
     prune: bool,
-    /// Show what would change, and change nothing
+    /// Deploy the `image` of services that also have `build`
+    #[arg(long)]
+    no_build: bool,
+    /// Show what would change, and change nothing. Images are built, but not pushed
     #[arg(long)]
     dry_run: bool,
     /// Print the merged configuration as JSON, without contacting a cluster
@@ -83,7 +88,7 @@ impl Apply {
                 return print(context, &document);
             }
             let wanted = manifest::read(&document, &former_name, file)?;
-            return self.apply(context, &context.connect()?, &wanted).await;
+            return self.apply(context, &context.connect()?, &wanted, Vec::new()).await;
         }
         let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
         for warning in &project.warnings {
@@ -93,12 +98,16 @@ impl Apply {
             return print(context, &project.printable());
         }
         // Errors in the files are reported even when no cluster is reachable.
-        compose::read(&project, &compose::Target::new(&project.given_name))
-            .map_err(|errors| invalid(&errors))?;
+        let offline =
+            compose::Target { may_build: !self.no_build, ..compose::Target::new(&project.given_name) };
+        build::check(&compose::read(&project, &offline).map_err(|errors| invalid(&errors))?)?;
         let session = context.connect()?;
         let target = deployed::target(&session, &project, &former_name).await?;
-        let wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
-        self.apply(context, &session, &wanted).await
+        let target = compose::Target { may_build: !self.no_build, ..target };
+        let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
+        let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
+        let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
+        self.apply(context, &session, &wanted, images).await
     }
 
     fn options(&self, only_text: Option<String>, stdin: Option<String>) -> load::Options {
@@ -133,8 +142,15 @@ impl Apply {
         manifest::plain_name(&name.or_else(folder).unwrap_or_default())
     }
 
-    async fn apply(&self, context: &Context, session: &Session, wanted: &Manifest) -> Result<Exit, Failure> {
-        let plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
+    async fn apply(
+        &self,
+        context: &Context,
+        session: &Session,
+        wanted: &Manifest,
+        images: Vec<Step>,
+    ) -> Result<Exit, Failure> {
+        let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
+        plan.steps.splice(..0, images);
         let steps = &plan.steps;
         let document: Vec<_> = steps.iter().map(Step::document).collect();
         let changed = || steps.iter().filter(|step| step.kind != Kind::Same);

@@ -171,6 +171,7 @@ impl Up {
 const NEXT_STEPS: &str = "\
 The profile `dev` is the current one. Try:
   berth run --image alpine -- echo hello
+  berth up web .      (in a folder with a Dockerfile)
   berth instance list
   berth events -f";
 

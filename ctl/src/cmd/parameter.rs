@@ -20,7 +20,7 @@ pub(crate) enum Parameter {
         visible_alias = "set",
         after_help = "\
 Use the name as `valueFrom` in a container's `secrets`. The `environmentFiles` entry arn:aws:s3:::BUCKET/KEY
-reads the parameter /s3/BUCKET/KEY.
+reads the parameter /s3/BUCKET/KEY if there is no such object.
 
 Examples:
   berth parameter put /prod/db/url postgres://db/app

@@ -1,11 +1,12 @@
-//! `berth up`: a web service by an image and a port, with all that brings requests to it.
+//! `berth up`: a web service from a Dockerfile or an image, with its load balancer and auto scaling.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
     CreateExpressGatewayServiceRequest, Deployment, DescribeExpressGatewayServiceRequest,
-    DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressGatewayContainer,
-    ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
+    DescribeExpressGatewayServiceResponse, EcsExpressGatewayService, ExpressCpuArchitecture,
+    ExpressGatewayContainer, ExpressGatewayScalingTarget, ExpressGatewayServiceConfiguration, KeyValuePair,
     UpdateExpressGatewayServiceRequest,
 };
 use clap::Args;
@@ -13,6 +14,7 @@ use clap::Args;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::{Exit, Failure};
+use crate::image::{self, Architecture, Build, Dockerfile, Mode};
 use crate::syntax;
 use crate::time::parse_duration;
 use crate::wait::service::until_deployed;
@@ -25,9 +27,11 @@ const ACTIVE: &str = "ACTIVE";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Creates a load-balanced, autoscaled service that rolls back a version that fails to start. Run it again to
-update the given settings without downtime.
+update the given settings without downtime. With a folder, it builds the image with the local Docker and
+pushes it to the cluster's registry. See docs/images.md.
 
 Examples:
+  berth up web .
   berth up web --image shop/web:1 --port 5000
   berth up web --image shop/web:2
   berth up web --env DEBUG=1 --min 2 --max 10
@@ -35,10 +39,25 @@ Examples:
 pub(crate) struct Up {
     /// Service name: letters, digits, - and _
     name: String,
+    /// Build the image from this folder, which has a Dockerfile
+    #[arg(conflicts_with = "image")]
+    folder: Option<PathBuf>,
+    /// The Dockerfile [default: FOLDER/Dockerfile]
+    #[arg(short, long, requires = "folder", conflicts_with = "image")]
+    file: Option<PathBuf>,
+    /// Build argument as NAME=VALUE, or NAME to use the local value
+    #[arg(long, requires = "folder", conflicts_with = "image", value_parser = syntax::environment, value_name = "NAME=VALUE")]
+    build_arg: Vec<KeyValuePair>,
+    /// The stage of the Dockerfile to build [default: the last]
+    #[arg(long, requires = "folder", conflicts_with = "image", value_name = "STAGE")]
+    target: Option<String>,
+    /// Build for linux/amd64 or linux/arm64, and run on such hosts [default: that of the cluster's hosts]
+    #[arg(long, requires = "folder", conflicts_with = "image", value_parser = Architecture::parse)]
+    platform: Option<Architecture>,
     /// Container image [default: the current value]
     #[arg(long)]
     image: Option<String>,
-    /// Container port [default: the current value, or 80]
+    /// Container port [default: the current value, the EXPOSE of a built image, or 80]
     #[arg(long)]
     port: Option<u16>,
     /// Environment variable as NAME=VALUE, or NAME to use the local value. Replaces the current variables
@@ -76,9 +95,22 @@ pub(crate) struct Up {
 // === impl Up ===
 
 impl Up {
-    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+    pub(crate) async fn run(mut self, context: &Context) -> Result<Exit, Failure> {
+        let build = self.build()?;
         let session = context.connect()?;
-        let known = find(&session, &self.name).await?;
+        let mut known = find(&session, &self.name).await?;
+        if let Some(build) = build {
+            let built = Box::pin(image::build(context, &session, &self.name, &build, Mode::Push)).await?;
+            // A build takes long enough for someone else to change the service.
+            known = find(&session, &self.name).await?;
+            let container = known.as_ref().and_then(current).and_then(|own| own.primary_container.as_ref());
+            if self.port.is_none() {
+                let (port, note) = port(container.and_then(|own| own.container_port), &built.ports);
+                note.iter().for_each(|note| context.output.note(note));
+                self.port = port;
+            }
+            (self.image, self.platform) = (Some(built.pushed.image_uri), built.architecture);
+        }
         let (target, service) = match known {
             Some(known) => {
                 let updated = session.client.call(self.update(known)).await?.service.unwrap_or_default();
@@ -96,10 +128,40 @@ impl Up {
         Ok(Exit::Success)
     }
 
+    fn build(&self) -> Result<Option<Build>, Failure> {
+        let Some(folder) = &self.folder else { return Ok(None) };
+        if !folder.is_dir() {
+            let failure = Failure::usage(format!("{} is not a folder", folder.display()));
+            return Err(
+                failure.hint(format!("to deploy an image, run `berth up {} --image IMAGE`", self.name))
+            );
+        }
+        let arguments =
+            self.build_arg.iter().map(|pair| format!("--build-arg={}={}", pair.name(), pair.value()));
+        let build = Build {
+            context: folder.clone(),
+            dockerfile: Dockerfile::Path(self.file.clone().unwrap_or_else(|| folder.join("Dockerfile"))),
+            architectures: self.platform.into_iter().collect(),
+            flags: arguments.chain(self.target.iter().map(|stage| format!("--target={stage}"))).collect(),
+            variables: Vec::new(),
+        };
+        build.check().map_err(Failure::usage)?;
+        Ok(Some(build))
+    }
+
+    fn architecture(&self) -> Option<i32> {
+        self.platform.map(|platform| match platform {
+            Architecture::Amd64 => ExpressCpuArchitecture::X8664.into(),
+            Architecture::Arm64 => ExpressCpuArchitecture::Arm64.into(),
+        })
+    }
+
     fn create(&self, session: &Session) -> Result<CreateExpressGatewayServiceRequest, Failure> {
         if self.image.is_none() {
             let text = format!("service {} does not exist, and creating it requires an image", self.name);
-            return Err(Failure::usage(text).hint("add `--image IMAGE`"));
+            return Err(
+                Failure::usage(text).hint("add `--image IMAGE`, or a folder with a Dockerfile, such as `.`")
+            );
         }
         Ok(CreateExpressGatewayServiceRequest {
             cluster: session.cluster(),
@@ -110,6 +172,7 @@ impl Up {
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
+            cpu_architecture: self.architecture(),
             scaling_target: Some(self.scaling()),
             ..CreateExpressGatewayServiceRequest::default()
         })
@@ -124,6 +187,9 @@ impl Up {
             health_check_grace_period_seconds: self.health_check_grace_period,
             cpu: self.cpu.map(|units| units.to_string()),
             memory: self.memory.map(|mib| mib.to_string()),
+            cpu_architecture: self
+                .architecture()
+                .filter(|new| current(&known).and_then(|own| own.cpu_architecture) != Some(*new)),
             scaling_target: (self.least.is_some() || self.most.is_some()).then(|| self.scaling()),
             service_arn: known.service_arn,
             ..UpdateExpressGatewayServiceRequest::default()
@@ -147,6 +213,25 @@ impl Up {
             min_task_count: self.least,
             max_task_count: self.most,
             ..ExpressGatewayScalingTarget::default()
+        }
+    }
+}
+
+/// The port to set for a built image, and a note if that is a guess. An existing service keeps its port, which `--port` may have set.
+fn port(current: Option<i32>, exposed: &[u16]) -> (Option<u16>, Option<String>) {
+    let list = exposed.iter().map(u16::to_string).collect::<Vec<_>>().join(", ");
+    let note = |text: String| Some(format!("{text}. Use `--port` to change that."));
+    match (current, exposed) {
+        (Some(port), _) if exposed.is_empty() || exposed.iter().any(|one| i32::from(*one) == port) => {
+            (None, None)
+        }
+        (Some(port), _) => {
+            (None, note(format!("The image exposes {list}, and the service keeps port {port}")))
+        }
+        (None, []) => (None, note("The image has no EXPOSE, so requests go to port 80".to_owned())),
+        (None, [only]) => (Some(*only), None),
+        (None, [lowest, ..]) => {
+            (Some(*lowest), note(format!("The image exposes {list}, and requests go to port {lowest}")))
         }
     }
 }
@@ -186,4 +271,23 @@ fn current(service: &EcsExpressGatewayService) -> Option<&ExpressGatewayServiceC
 fn addresses(service: &EcsExpressGatewayService) -> Vec<String> {
     let paths = current(service).into_iter().flat_map(|own| &own.ingress_paths);
     paths.map(|path| path.endpoint().to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_service_takes_its_port_from_the_image() {
+        for (current, exposed, expected) in [
+            (None, &[8080][..], (Some(8080), false)),
+            (None, &[80, 443], (Some(80), true)),
+            (None, &[], (None, true)),
+            (Some(443), &[80, 443], (None, false)),
+            (Some(5000), &[80], (None, true)),
+        ] {
+            let (chosen, note) = port(current, exposed);
+            assert_eq!((chosen, note.is_some()), expected, "{current:?} {exposed:?}");
+        }
+    }
 }

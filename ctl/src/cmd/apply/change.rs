@@ -28,6 +28,7 @@ pub(super) enum Kind {
 /// The type of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
+    Image,
     Secret,
     Namespace,
     Network,
@@ -182,6 +183,7 @@ impl Plan {
 impl Step {
     fn noun(&self) -> &'static str {
         match self.resource {
+            Resource::Image => "image",
             Resource::Secret => "secret",
             Resource::Namespace => "namespace",
             Resource::Network => "network",

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::manifest::{Manifest, Wanted, plain_name};
 
+mod build;
 mod container;
 mod dependencies;
 mod deploy;
@@ -51,6 +52,8 @@ pub(super) struct Target {
     pub(super) bare_volumes: BTreeSet<String>,
     /// Whether its hosts support the network mode awsvpc.
     pub(super) has_task_network: bool,
+    /// False with `--no-build`.
+    pub(super) may_build: bool,
 }
 
 /// A service, network or volume that is being mapped.
@@ -113,9 +116,7 @@ fn service(scope: &mut Scope<'_>, manifest: &mut Manifest) {
         scope.error(format!("another service is also deployed as {name}"));
     }
     scope.keys("", scope.value, &[SERVICE_KEYS, container::KEYS].concat(), &[]);
-    if !scope.value["build"].is_null() {
-        scope.error("`build` is not supported: build and push the image, then name it in `image`");
-    }
+    manifest.builds.extend(build::map(scope));
     let container::Mapped { mut definition, secrets } =
         container::definition(scope.project, scope.key, &name, scope.report);
     let request = ecs::CreateServiceRequest {
@@ -161,6 +162,7 @@ impl Target {
             cluster: "default".to_owned(),
             bare_volumes: BTreeSet::new(),
             has_task_network: true,
+            may_build: true,
         }
     }
 }

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::failure::Failure;
+use crate::image::Build;
 use crate::input::message_of;
 
 /// All that a file asks for.
@@ -20,12 +21,26 @@ pub(super) struct Manifest {
     /// Names and values.
     pub(super) secrets: Vec<(String, String)>,
     pub(super) networks: Vec<Network>,
+    /// Images to build. The definitions that use them have no image yet.
+    pub(super) builds: Vec<Buildable>,
     /// The name that Compose gives the project; none for a manifest.
     pub(super) project: Option<String>,
     /// Services of inactive profiles, which are neither deployed nor pruned.
     pub(super) inactive: Vec<String>,
     /// What people should know.
     pub(super) notes: Vec<String>,
+}
+
+/// An image that a Compose service builds.
+#[derive(Debug)]
+pub(super) struct Buildable {
+    /// The service that has the `build` key.
+    pub(super) service: String,
+    /// The task definitions that run the image.
+    pub(super) families: Vec<String>,
+    /// Whether the service also names an `image`, which `--no-build` would deploy.
+    pub(super) has_image: bool,
+    pub(super) build: Build,
 }
 
 /// A service, and what belongs to it.

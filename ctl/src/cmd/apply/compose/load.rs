@@ -142,7 +142,7 @@ fn project(options: &Options, reader: &mut Reader<'_>) -> Result<Project, String
     let mut model = assemble::model(sources, scope, reader)?;
     model["name"] = name.clone().into();
     let disabled = finish::select(&mut model, &discover::profiles(options, &variables));
-    finish::services(&mut model, &variables, reader);
+    finish::services(&mut model, &folder, &variables, reader);
     finish::resources(&mut model, reader);
     convert::omit_defaults(&mut model, &schema::PROJECT);
     // An invalid value was dropped, which would only cause further errors here.

@@ -2,6 +2,7 @@
 
 use super::super::manifest::{Condition, Transport};
 use super::*;
+use crate::image::{Architecture, Dockerfile};
 
 fn read_for(yaml: &str, target: &Target) -> Result<Manifest, Vec<String>> {
     let folder = tempfile::tempdir().unwrap();
@@ -135,11 +136,64 @@ services:
 fn all_unsupported_keys_are_reported_at_once() {
     let yaml = "
 services:
-  a: {image: a, build: ., colour: red, ports: ['80:80'], networks: {lan: {ipv4_address: 10.0.0.2}}}
+  a: {image: a, build: {size: 1}, colour: red, ports: ['80:80'], networks: {lan: {ipv4_address: 10.0.0.2}}}
   b: {image: a, restart: sometimes, ports: ['80:81', '9:9/sctp']}
 networks: {lan: {driver: macvlan}}";
     let errors = read_for(yaml, &Target::new("shop")).unwrap_err().join("\n");
-    for part in ["`build`", "`colour`", "ipv4_address", "sometimes", "port 80 is also", "sctp", "macvlan"] {
+    for part in
+        ["`build.size`", "`colour`", "ipv4_address", "sometimes", "port 80 is also", "sctp", "macvlan"]
+    {
         assert!(errors.contains(part), "{part}: {errors}");
     }
+}
+
+#[test]
+fn build_keys_become_arguments_of_docker_build() {
+    let manifest = mapped(
+        "
+services:
+  web:
+    build:
+      context: /src
+      dockerfile: docker/Web
+      args: [A=1, BERTH_UNSET_VARIABLE]
+      target: release
+      no_cache: true
+      platforms: [linux/arm64, linux/amd64, linux/s390x]
+      extra_hosts: ['db:10.0.0.1']
+      ulimits: {nofile: {soft: 1, hard: 2}}
+      ssh: [default]
+      secrets: [key, {source: token, target: npm}]
+      tags: [other]
+secrets: {key: {file: '/a,b'}, token: {content: hidden}}",
+    );
+    let build = &manifest.builds[0].build;
+    assert_eq!(build.dockerfile, Dockerfile::Path("/src/docker/Web".into()));
+    assert_eq!(build.architectures, [Architecture::Amd64, Architecture::Arm64]);
+    assert_eq!(
+        build.flags.join(" "),
+        "--build-arg=A=1 --no-cache=true --ssh=default --target=release --add-host=db:10.0.0.1 --ulimit=nofile=1:2 \
+         --secret=id=key,\"src=/a,b\" --secret=id=npm,env=BERTH_BUILD_SECRET_0"
+    );
+    assert_eq!(build.variables, [("BERTH_BUILD_SECRET_0".to_owned(), "hidden".to_owned())]);
+    assert!(manifest.secrets.is_empty(), "a build secret is not stored in the cluster");
+    for part in ["`build.tags` has no effect", "linux/s390x"] {
+        assert!(manifest.notes.iter().any(|note| note.contains(part)), "{part}: {:?}", manifest.notes);
+    }
+}
+
+#[test]
+fn a_service_with_image_and_build_is_built_unless_told_otherwise() {
+    let yaml = "
+services:
+  web: {image: app, build: ., pull_policy: build}
+  worker: {image: app}
+  vendor: {image: vendor, build: ., pull_policy: always}";
+    let manifest = mapped(yaml);
+    let families: Vec<_> = manifest.builds.iter().map(|one| one.families.join(" ")).collect();
+    assert_eq!(families, ["shop-web shop-worker"]);
+    let no_build = Target { may_build: false, ..Target::new("shop") };
+    assert!(read_for(yaml, &no_build).unwrap().builds.is_empty());
+    let errors = read_for("services: {web: {build: .}}", &no_build).unwrap_err();
+    assert_eq!(errors, ["service web: `--no-build` needs an `image`"]);
 }

@@ -14,17 +14,22 @@ pub(super) fn map(mapping: &mut Mapping<'_>) {
     platform(mapping);
     match text(&service["pull_policy"]) {
         "" => {}
+        "build" if service["build"].is_null() => mapping.reject("pull_policy: build", "needs `build`"),
+        "build" => {}
         "missing" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Missing),
         "never" => mapping.docker.set_pull_policy(ecs::DockerPullPolicy::Never),
         policy
             if ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_") =>
         {
-            mapping.no_effect(
-                &format!("pull_policy: {policy}"),
-                "by default, agents pull for every new deployment",
-            );
+            // Beside `build`, it chooses between building and pulling.
+            if service["build"].is_null() || service["image"].is_null() {
+                mapping.no_effect(
+                    &format!("pull_policy: {policy}"),
+                    "by default, agents pull for every new deployment",
+                );
+            }
         }
-        other => mapping.unsupported(&format!("pull_policy: {other}"), "use always, missing or never"),
+        other => mapping.unsupported(&format!("pull_policy: {other}"), "use always, build, missing or never"),
     }
 }
 

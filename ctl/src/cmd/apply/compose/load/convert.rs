@@ -174,8 +174,15 @@ impl Converter<'_, '_> {
             }
             Kind::Secret => set_default(value, "target", format!("/run/secrets/{}", text(&value["source"]))),
             Kind::DeviceRequest if value["device_ids"].is_null() => set_default(value, "count", -1),
-            Kind::Build if value["context"].as_str().is_some_and(|context| !context.contains(':')) => {
-                resolve(&mut value["context"])?;
+            Kind::Build => {
+                let is_local =
+                    |context: &Value| context.as_str().is_some_and(|context| !context.contains(':'));
+                value.get_mut("context").filter(|context| is_local(context)).map(resolve).transpose()?;
+                for (_, context) in
+                    tree::entries_mut(value, "additional_contexts").filter(|(_, it)| is_local(it))
+                {
+                    resolve(context)?;
+                }
             }
             Kind::Resource if value["driver"] == "local" && value["driver_opts"]["o"] == "bind" => {
                 value["driver_opts"].get_mut("device").map(resolve).transpose()?;

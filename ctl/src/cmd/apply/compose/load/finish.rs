@@ -26,9 +26,10 @@ pub(super) fn select(model: &mut Value, active: &[String]) -> Vec<String> {
     disabled
 }
 
-pub(super) fn services(model: &mut Value, variables: &Variables, reader: &mut Reader<'_>) {
+pub(super) fn services(model: &mut Value, folder: &Path, variables: &Variables, reader: &mut Reader<'_>) {
     for (name, service) in entries_mut(model, "services") {
         defaults(service);
+        build(service, folder, variables);
         dependencies(service);
         let read = env_files(service, variables, reader);
         reader.record(&format!("services.{name}.env_file"), read);
@@ -41,8 +42,9 @@ pub(super) fn services(model: &mut Value, variables: &Variables, reader: &mut Re
 pub(super) fn resources(model: &mut Value, reader: &mut Reader<'_>) {
     for kind in ["networks", "volumes", "secrets", "configs"] {
         let mut declared = tree::remove(model, kind);
-        let used: BTreeSet<String> =
-            entries(&model["services"]).flat_map(|(_, service)| references(&service[kind])).collect();
+        let used: BTreeSet<String> = entries(&model["services"])
+            .flat_map(|(_, service)| references(&service[kind]).chain(references(&service["build"][kind])))
+            .collect();
         for key in used {
             if declared.get(&key).is_none() {
                 let message =
@@ -75,6 +77,21 @@ fn references(uses: &Value) -> impl Iterator<Item = String> {
     entries(uses).map(|(key, _)| key.clone()).chain(sources)
 }
 
+fn build(service: &mut Value, folder: &Path, variables: &Variables) {
+    let Some(build) = service.get_mut("build").filter(|build| build.is_object()) else { return };
+    set_default(build, "context", folder.to_string_lossy());
+    if build["dockerfile_inline"].is_null() {
+        set_default(build, "dockerfile", "Dockerfile");
+    }
+    for (name, value) in entries_mut(build, "args").filter(|(_, value)| value.is_null()) {
+        *value = variables.get(name).cloned().into();
+    }
+    // An argument without any value has the Dockerfile's default.
+    if let Some(Value::Object(arguments)) = build.get_mut("args") {
+        arguments.retain(|_, value| !value.is_null());
+    }
+}
+
 fn defaults(service: &mut Value) {
     set_default(service, "command", Value::Null);
     set_default(service, "entrypoint", Value::Null);
@@ -83,9 +100,6 @@ fn defaults(service: &mut Value) {
     }
     if service["pull_policy"] == "if_not_present" {
         service["pull_policy"] = "missing".into();
-    }
-    if service["build"].is_object() && service["build"]["dockerfile_inline"].is_null() {
-        set_default(&mut service["build"], "dockerfile", "Dockerfile");
     }
     if service["deploy"].is_object() {
         let scale = service["scale"].clone();

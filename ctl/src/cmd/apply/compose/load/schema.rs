@@ -113,7 +113,17 @@ const INCLUDE: Shape =
     Special(Kind::ShortFor("path"), &Record(&[("path env_file", List(&Path)), ("project_directory", Path)]));
 const ENV_FILE: Shape =
     Special(Kind::ShortFor("path"), &Record(&[("path", Path), ("required", Bool), ("format", Text)]));
-const BUILD: Shape = Record(&[("context dockerfile target", Text), ("args", Environment), ("labels", Pairs)]);
+const BUILD: Shape = Record(&[
+    ("context dockerfile dockerfile_inline target network isolation", Text),
+    ("args", Environment),
+    ("labels additional_contexts", Pairs),
+    ("no_cache privileged pull", Bool),
+    ("cache_from cache_to entitlements no_cache_filter platforms tags", List(&Text)),
+    ("extra_hosts", Shape::Hosts),
+    ("shm_size", Size),
+    ("ulimits", Map(&Shape::Ulimit)),
+    ("secrets", List(&Special(Kind::ShortFor("source"), &FILE_MOUNT))),
+]);
 const DEPENDENCY: Shape = Record(&[("condition", Text), ("restart", Bool), ("required", Kept(&Bool))]);
 const ATTACHMENT: Shape = Record(&[
     ("aliases link_local_ips", List(&Text)),

@@ -1,0 +1,70 @@
+//! Builds the images of a Compose project and puts their digests into its task definitions.
+
+use berth_proto::ecs::v1 as ecs;
+
+use super::change::{Kind, Resource, Step};
+use super::manifest::{Buildable, Manifest};
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::image::{self, Architecture, Mode};
+
+/// Finds missing files before the first build starts.
+pub(super) fn check(manifest: &Manifest) -> Result<(), Failure> {
+    manifest
+        .builds
+        .iter()
+        .try_for_each(|one| one.build.check().map_err(|problem| about(one, Failure::usage(problem))))
+}
+
+/// Returns a step for each image. Nothing is deployed unless every build succeeds.
+pub(super) async fn run(
+    context: &Context,
+    session: &Session,
+    manifest: &mut Manifest,
+    mode: Mode,
+) -> Result<Vec<Step>, Failure> {
+    let mut steps = Vec::new();
+    for one in &manifest.builds {
+        let built = image::build(context, session, &one.service, &one.build, mode).await;
+        let built = built.map_err(|failure| about(one, failure))?;
+        let uses = |definition: &&mut ecs::RegisterTaskDefinitionRequest| {
+            one.families.iter().any(|family| family == definition.family())
+        };
+        for definition in manifest.definitions.iter_mut().filter(uses) {
+            set_image(definition, &built.pushed.image_uri, built.architecture);
+        }
+        let kind = if built.pushed.is_new { Kind::New } else { Kind::Same };
+        steps.push(Step { kind, resource: Resource::Image, name: built.pushed.repository_name });
+    }
+    Ok(steps)
+}
+
+fn set_image(
+    definition: &mut ecs::RegisterTaskDefinitionRequest,
+    uri: &str,
+    architecture: Option<Architecture>,
+) {
+    for container in &mut definition.container_definitions {
+        container.image = Some(uri.to_owned());
+        // `pull_policy: never` asks for the built image, which hosts have to pull.
+        if let Some(options) = &mut container.docker_options {
+            options.pull_policy = None;
+        }
+        container.docker_options.take_if(|options| *options == ecs::DockerOptions::default());
+    }
+    if let Some(architecture) = architecture {
+        definition.runtime_platform.get_or_insert_default().set_cpu_architecture(match architecture {
+            Architecture::Amd64 => ecs::CpuArchitecture::X8664,
+            Architecture::Arm64 => ecs::CpuArchitecture::Arm64,
+        });
+    }
+}
+
+fn about(one: &Buildable, failure: Failure) -> Failure {
+    let other_way = one.has_image.then(|| "`--no-build` deploys the service's `image` instead".to_owned());
+    Failure {
+        message: format!("{}: {}", one.service, failure.message),
+        hint: failure.hint.or(other_way),
+        ..failure
+    }
+}

@@ -1,0 +1,140 @@
+//! Builds the image of a service with `docker build`, and pushes it.
+
+use std::io::{Seek as _, Write as _};
+use std::path::PathBuf;
+
+use berth_process::entropy::Entropy;
+
+use super::docker::{self, Sink};
+use super::limits::BUILD_TIMEOUT;
+use super::platform::Architecture;
+use super::push::{Mode, Pushed, push};
+use super::repository::Repository;
+use super::source::Source;
+use crate::context::{Context, Session};
+use crate::failure::{Failure, OrUsage as _};
+use crate::output::Output;
+
+/// The tag of the newest build. Services refer to digests.
+const TAG: &str = "latest";
+
+/// What to build.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Build {
+    /// A folder, or a URL that Docker fetches.
+    pub(crate) context: PathBuf,
+    pub(crate) dockerfile: Dockerfile,
+    /// Empty: that of the cluster's hosts.
+    pub(crate) architectures: Vec<Architecture>,
+    /// More flags of `docker build`.
+    pub(crate) flags: Vec<String>,
+    /// The environment variables that the flags refer to.
+    pub(crate) variables: Vec<(String, String)>,
+}
+
+/// Where the instructions are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Dockerfile {
+    Path(PathBuf),
+    Inline(String),
+}
+
+/// A built image in the registry.
+pub(crate) struct Built {
+    pub(crate) pushed: Pushed,
+    /// `None` if the image has several.
+    pub(crate) architecture: Option<Architecture>,
+    /// The TCP ports of `EXPOSE`, in ascending order.
+    pub(crate) ports: Vec<u16>,
+}
+
+/// Builds into the repository of `service`. Docker and the registry are checked before the build starts.
+pub(crate) async fn build(
+    context: &Context,
+    session: &Session,
+    service: &str,
+    build: &Build,
+    mode: Mode,
+) -> Result<Built, Failure> {
+    let local = Architecture::parse(&docker::architecture().await?).unwrap_or(Architecture::Amd64);
+    let name = super::name::of_service(&session.cluster, service);
+    let repository = Repository::open(session, &name).await?;
+    let architectures = if build.architectures.is_empty() {
+        vec![Architecture::of_cluster(session, local).await?]
+    } else {
+        build.architectures.clone()
+    };
+    let mut sources = Vec::new();
+    for architecture in &architectures {
+        context.output.note(&format!("Building {service} for linux/{}.", architecture.oci_name()));
+        sources.push(build.run(&context.output, &name, *architecture).await.map_err(|failure| {
+            if *architecture == local || failure.hint.is_some() {
+                return failure;
+            }
+            failure.hint(format!(
+                "this Docker runs on {}, so the build needs Buildx, and emulation or cross-compilation",
+                local.oci_name()
+            ))
+        })?);
+    }
+    let tag = repository.is_mutable().then_some(TAG);
+    Ok(Built {
+        pushed: push(context, repository, &sources, tag, mode).await?,
+        architecture: architectures.first().copied().filter(|_| architectures.len() == 1),
+        ports: sources.first().map(|source| source.image.ports.clone()).unwrap_or_default(),
+    })
+}
+
+// === impl Build ===
+
+impl Build {
+    /// Whether Docker fetches the context. Its Dockerfile is then a path within it.
+    pub(crate) fn is_remote(&self) -> bool {
+        let text = self.context.to_string_lossy();
+        text.contains("://") || text.starts_with("git@")
+    }
+
+    /// Checks that the context and the Dockerfile exist.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match &self.dockerfile {
+            _ if self.is_remote() => Ok(()),
+            _ if !self.context.is_dir() => {
+                Err(format!("the build context {} is not a folder", self.context.display()))
+            }
+            Dockerfile::Path(path) if !path.is_file() => {
+                Err(format!("there is no Dockerfile at {}", path.display()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn run(&self, output: &Output, name: &str, architecture: Architecture) -> Result<Source, Failure> {
+        let architecture = architecture.oci_name();
+        // The first tag retains the image and so the build cache. A concurrent build may move it, so the second is exported.
+        let lasting = format!("berth-build/{name}:{architecture}");
+        let unique = format!("{lasting}-{:032x}", Entropy::system().u128());
+        let platform = format!("--platform=linux/{architecture}");
+        let mut command = docker::command(&["build", &platform, "--tag", &lasting, "--tag", &unique]);
+        command.args(&self.flags).envs(self.variables.iter().cloned()).arg("--file");
+        match &self.dockerfile {
+            Dockerfile::Path(path) => command.arg(path),
+            Dockerfile::Inline(text) => {
+                let mut file = docker::temporary_file()?;
+                let written = file.write_all(text.as_bytes()).and_then(|()| file.rewind());
+                written.or_usage(|| "writing the inline Dockerfile".to_owned())?;
+                command.arg("-").stdin(file)
+            }
+        };
+        command.arg("--").arg(&self.context);
+        let sink = if output.is_quiet() { Sink::Hidden } else { Sink::Shown };
+        docker::run("docker build", command, sink, BUILD_TIMEOUT).await?;
+        let sources = Source::of_docker(output, &unique).await;
+        docker::untag(&unique).await;
+        let fits = |source: &Source| {
+            source.image.platform.os == "linux" && source.image.platform.architecture == architecture
+        };
+        sources?.into_iter().find(fits).ok_or_else(|| {
+            Failure::usage(format!("`docker build` did not produce an image for linux/{architecture}"))
+        })
+    }
+}

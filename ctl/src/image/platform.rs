@@ -1,0 +1,55 @@
+//! The CPU architecture that an image is built for.
+
+use berth_proto::ecs::v1::ListContainerInstancesRequest;
+
+use crate::context::Session;
+use crate::failure::Failure;
+
+/// An architecture that ECS has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Architecture {
+    Amd64,
+    Arm64,
+}
+
+// === impl Architecture ===
+
+impl Architecture {
+    /// Parses a platform as Docker spells it.
+    pub(crate) fn parse(platform: &str) -> Result<Self, String> {
+        match platform.strip_prefix("linux/").unwrap_or(platform) {
+            "amd64" | "x86_64" | "x86-64" => Ok(Self::Amd64),
+            "arm64" | "arm64/v8" | "aarch64" => Ok(Self::Arm64),
+            _ => Err("use linux/amd64 or linux/arm64".to_owned()),
+        }
+    }
+
+    /// The name in an image's configuration.
+    pub(super) fn oci_name(self) -> &'static str {
+        match self {
+            Self::Amd64 => "amd64",
+            Self::Arm64 => "arm64",
+        }
+    }
+
+    /// That of the cluster's hosts. If it has both kinds or no hosts, `local` wins, because it needs no emulation.
+    pub(super) async fn of_cluster(session: &Session, local: Self) -> Result<Self, Failure> {
+        let other = if local == Self::Amd64 { Self::Arm64 } else { Self::Amd64 };
+        Ok(if !local.has_hosts(session).await? && other.has_hosts(session).await? { other } else { local })
+    }
+
+    async fn has_hosts(self, session: &Session) -> Result<bool, Failure> {
+        let value = match self {
+            Self::Amd64 => "x86_64",
+            Self::Arm64 => "arm64",
+        };
+        let request = ListContainerInstancesRequest {
+            cluster: session.cluster(),
+            filter: Some(format!("attribute:ecs.cpu-architecture == {value}")),
+            status: Some(berth_proto::ecs::v1::ContainerInstanceStatus::Active.into()),
+            max_results: Some(1),
+            ..Default::default()
+        };
+        Ok(!session.client.call(request).await?.container_instance_arns.is_empty())
+    }
+}

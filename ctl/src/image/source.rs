@@ -1,0 +1,49 @@
+//! Local images that are ready to be pushed.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::archive::{self, Image};
+use super::docker;
+use crate::failure::{Failure, OrUsage as _};
+use crate::output::Output;
+use crate::progress::Progress;
+
+/// An image for one platform, and the archive that has its layers.
+pub(crate) struct Source {
+    pub(super) archive: Arc<File>,
+    pub(super) image: Image,
+}
+
+// === impl Source ===
+
+impl Source {
+    /// Every platform of an image that Docker has.
+    pub(crate) async fn of_docker(output: &Output, image: &str) -> Result<Vec<Self>, Failure> {
+        let _progress = Progress::start(output, "exporting the image from Docker");
+        Self::all(docker::save(image).await?).or_usage(|| "reading the archive of `docker save`".to_owned())
+    }
+
+    /// Every platform of the image in an archive.
+    pub(crate) fn of_file(path: &Path) -> Result<Vec<Self>, Failure> {
+        let open = || {
+            let mut file = File::open(path)?;
+            if !file.metadata()?.is_file() {
+                // Layers are read by position, which a pipe does not allow.
+                let mut copy = tempfile::tempfile()?;
+                io::copy(&mut file, &mut copy)?;
+                file = copy;
+            }
+            Self::all(file)
+        };
+        open().or_usage(|| format!("reading the archive {}", path.display()))
+    }
+
+    fn all(file: File) -> io::Result<Vec<Self>> {
+        let archive = Arc::new(file);
+        let images = archive::read(archive.as_ref())?;
+        Ok(images.into_iter().map(|image| Self { archive: Arc::clone(&archive), image }).collect())
+    }
+}

@@ -1,0 +1,47 @@
+//! Repositories and images as tables.
+
+use berth_proto::ecr::v1::{ImageDetail, ImageUser};
+use indicatif::HumanBytes;
+
+use crate::names::{SHORT_ID, short_id};
+use crate::table::{Keep, Table};
+use crate::time::age;
+
+pub(crate) fn table(images: &[ImageDetail], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("REPOSITORY", Keep::Always),
+        ("TAGS", Keep::Always),
+        ("DIGEST", Keep::Always),
+        ("SIZE", Keep::IfRoom(2)),
+        ("AGE", Keep::IfRoom(3)),
+        ("USED BY", Keep::Sentence(1)),
+    ]);
+    // The platforms of a multi-platform image are not images of their own to a user.
+    for image in images.iter().filter(|image| !image.is_in_index() || !image.image_tags.is_empty()) {
+        table.row([
+            image.repository_name().into(),
+            image.image_tags.join(",").into(),
+            short_digest(image.image_digest()).into(),
+            HumanBytes(u64::try_from(image.image_size_in_bytes()).unwrap_or(0)).to_string().into(),
+            age(image.image_pushed_at.as_ref(), now_unix_ms).into(),
+            users(image).into(),
+        ]);
+    }
+    table
+}
+
+/// The first digits of a digest, as Docker shows them.
+pub(crate) fn short_digest(digest: &str) -> &str {
+    let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
+    hex.get(..SHORT_ID).unwrap_or(hex)
+}
+
+/// Such as `default/web, default/api (rollback)`.
+pub(crate) fn users(image: &ImageDetail) -> String {
+    let one = |user: &ImageUser| match &user.service {
+        Some(service) if user.is_rollback() => format!("{}/{service} (rollback)", user.cluster()),
+        Some(service) => format!("{}/{service}", user.cluster()),
+        None => format!("task {}", short_id(user.task_id())),
+    };
+    image.used_by.iter().map(one).collect::<Vec<_>>().join(", ")
+}
