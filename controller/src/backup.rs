@@ -1,22 +1,34 @@
 //! Backups: the state of the cluster as a file, when somebody asks and at set times.
 //!
-//! One has everything that consensus agreed on. It has neither the logs of containers nor the keys: `controller.json` belongs
-//! beside it.
+//! One has everything that consensus agreed on, and on request the images and S3 objects. It has neither the logs of
+//! containers nor the keys: `controller.json` belongs beside it.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use berth_model::blob::view::referenced;
+use berth_model::core::digest::Digest;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::cluster::ClusterStatus;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::service::ServiceStatus;
-use berth_model::state::State;
+use berth_model::state::{State, View};
 use berth_process::backup::{Header, head};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use tokio::io::AsyncWriteExt as _;
 use tracing::{info, warn};
 
+use crate::budget::Space;
 use crate::raft::Consensus;
+use crate::store::blobs::{Blobs, ByteStream};
+
+mod images;
+
+pub(crate) use images::restore_blobs;
 
 /// Where backups are written, how often, and how many are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,15 +39,59 @@ pub struct Schedule {
     pub every: Duration,
     /// Older ones go.
     pub kept: usize,
+    /// Whether they include images and S3 objects.
+    pub images: bool,
+}
+
+/// A backup that is yet to be written.
+pub(crate) struct Backup {
+    pub(crate) content: ByteStream,
+    /// The size of the images and S3 objects in it.
+    blob_bytes: u64,
 }
 
 const EXTENSION: &str = "berth-backup";
 
+/// The backup that is being written. The next one overwrites what a crash has left.
+const DRAFT: &str = "unfinished.tmp";
+
 /// How soon one is tried again that could not be written.
 const AGAIN: Duration = Duration::from_secs(60);
 
-/// A backup of this state.
-pub(crate) fn encode(state: &State, generation: u64, now: Timestamp) -> Vec<u8> {
+/// A long backup is synced in steps, because it may share a disk with the Raft log.
+const SYNC_BYTES: u64 = 16 << 20;
+
+/// A backup of this state, with the blobs that it references if there is a store to read them from.
+pub(crate) async fn take(
+    view: View,
+    generation: u64,
+    now: Timestamp,
+    images: Option<Blobs>,
+) -> io::Result<Backup> {
+    let includes_images = images.is_some();
+    let encoded = tokio::task::spawn_blocking(move || {
+        let blobs = referenced(&view);
+        (encode(&view, generation, now, &blobs, includes_images), blobs)
+    });
+    let (state, blobs) = encoded.await.map_err(io::Error::other)?;
+    let state = stream::iter([Ok(Bytes::from(state))]);
+    Ok(match images {
+        Some(store) => {
+            let blob_bytes = blobs.values().sum();
+            Backup { content: state.chain(images::section(store, blobs)).boxed(), blob_bytes }
+        }
+        None => Backup { content: state.boxed(), blob_bytes: 0 },
+    })
+}
+
+/// The header and the state.
+fn encode(
+    state: &State,
+    generation: u64,
+    now: Timestamp,
+    blobs: &BTreeMap<Digest, u64>,
+    includes_images: bool,
+) -> Vec<u8> {
     let count = |of: fn(&State) -> usize| {
         state.every_region().map(|region| u64::try_from(of(region)).unwrap_or(u64::MAX)).sum()
     };
@@ -57,6 +113,9 @@ pub(crate) fn encode(state: &State, generation: u64, now: Timestamp) -> Vec<u8> 
         instances: count(|region| {
             region.instances().filter(|instance| instance.status != InstanceStatus::Inactive).count()
         }),
+        blobs: blobs.len() as u64,
+        blob_bytes: blobs.values().sum(),
+        includes_images,
         ..Header::default()
     };
     let state = state.encode_snapshot();
@@ -66,7 +125,7 @@ pub(crate) fn encode(state: &State, generation: u64, now: Timestamp) -> Vec<u8> 
 }
 
 /// Writes backups for as long as it is not dropped. The newest one that is there says when the next is due.
-pub(crate) async fn run(schedule: Schedule, consensus: Consensus) {
+pub(crate) async fn run(schedule: Schedule, consensus: Consensus, blobs: Blobs) {
     loop {
         let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
         let due = due(&schedule, now);
@@ -78,11 +137,15 @@ pub(crate) async fn run(schedule: Schedule, consensus: Consensus) {
             tokio::time::sleep(AGAIN).await;
             continue;
         };
-        let (generation, to) = (consensus.generation(), schedule.clone());
         let written =
-            tokio::task::spawn_blocking(move || keep(&to, &encode(&view, generation, now), now)).await;
-        match written.unwrap_or_else(|ended| Err(io::Error::other(ended))) {
-            Ok(path) => info!(path = %path.display(), "a backup was written"),
+            match take(view, consensus.generation(), now, schedule.images.then(|| blobs.clone())).await {
+                Ok(backup) => keep(&schedule, backup, now).await,
+                Err(error) => Err(error),
+            };
+        match written {
+            Ok(path) => {
+                info!(path = %path.display(), includes_images = schedule.images, "a backup was written")
+            }
             Err(error) => {
                 warn!(dir = %schedule.dir.display(), %error, "backup failed; retrying in a minute");
                 tokio::time::sleep(AGAIN).await;
@@ -104,19 +167,47 @@ fn due(schedule: &Schedule, now: Timestamp) -> Duration {
 }
 
 /// Writes one, whole or not at all, and lets the oldest go.
-fn keep(schedule: &Schedule, bytes: &[u8], now: Timestamp) -> io::Result<PathBuf> {
-    fs::create_dir_all(&schedule.dir)?;
-    let path = schedule.dir.join(format!("{:013}.{EXTENSION}", now.unix_ms()));
-    let draft = path.with_extension("tmp");
-    let mut file = File::create(&draft)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&draft, &path)?;
-    File::open(&schedule.dir)?.sync_all()?;
-    let all = backups(&schedule.dir)?;
-    let gone = all.len().saturating_sub(schedule.kept.max(1));
-    all[..gone].iter().try_for_each(fs::remove_file)?;
-    Ok(path)
+async fn keep(schedule: &Schedule, backup: Backup, now: Timestamp) -> io::Result<PathBuf> {
+    tokio::fs::create_dir_all(&schedule.dir).await?;
+    let (path, draft) =
+        (schedule.dir.join(format!("{:013}.{EXTENSION}", now.unix_ms())), schedule.dir.join(DRAFT));
+    if let Err(error) = write(&draft, backup).await {
+        let _ = tokio::fs::remove_file(&draft).await;
+        return Err(error);
+    }
+    let schedule = schedule.clone();
+    let finish = move || {
+        fs::rename(&draft, &path)?;
+        File::open(&schedule.dir)?.sync_all()?;
+        let all = backups(&schedule.dir)?;
+        let gone = all.len().saturating_sub(schedule.kept.max(1));
+        all[..gone].iter().try_for_each(fs::remove_file)?;
+        Ok(path)
+    };
+    tokio::task::spawn_blocking(finish).await.map_err(io::Error::other)?
+}
+
+/// Images leave as much of the file system free as the blob store does, because it may be that of the data directory.
+async fn write(path: &Path, Backup { mut content, blob_bytes }: Backup) -> io::Result<()> {
+    let mut file = tokio::fs::File::create(path).await?;
+    let (mut written, mut synced) = (0, None);
+    while let Some(chunk) = content.next().await {
+        if synced.is_none_or(|synced| written - synced >= SYNC_BYTES) {
+            // Only a flush reports the error of the last write.
+            file.flush().await?;
+            file.sync_data().await?;
+            synced = Some(written);
+            if blob_bytes > written && !Space::of(path)?.has_room_for_blobs(blob_bytes - written) {
+                let message = format!("there is no room for {} MiB of images", blob_bytes.div_ceil(1 << 20));
+                return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+            }
+        }
+        let chunk = chunk?;
+        file.write_all(&chunk).await?;
+        written += chunk.len() as u64;
+    }
+    file.flush().await?;
+    file.sync_all().await
 }
 
 /// Those that are there, oldest first.
@@ -134,26 +225,38 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    #[test]
-    fn one_is_written_when_it_is_due_and_the_oldest_goes() {
+    fn backup(content: &'static [u8]) -> Backup {
+        Backup { content: stream::iter([Ok(Bytes::from_static(content))]).boxed(), blob_bytes: 0 }
+    }
+
+    #[tokio::test]
+    async fn one_is_written_when_it_is_due_and_the_oldest_goes() {
         let dir = tempfile::tempdir().unwrap();
-        let schedule = Schedule { dir: dir.path().join("backups"), every: HOUR, kept: 2 };
+        let schedule = Schedule { dir: dir.path().join("backups"), every: HOUR, kept: 2, images: false };
         let at = |hours: i64| Timestamp::from_unix_ms(1_700_000_000_000 + hours * 3_600_000);
         assert_eq!(due(&schedule, at(0)), Duration::ZERO);
-        let first = keep(&schedule, b"one", at(0)).unwrap();
+        let first = keep(&schedule, backup(b"one"), at(0)).await.unwrap();
         assert_eq!(due(&schedule, at(0)), HOUR);
         assert_eq!(due(&schedule, at(3)), Duration::ZERO);
         assert_eq!(due(&schedule, at(-3)), Duration::ZERO, "the clock was wrong");
-        keep(&schedule, b"two", at(1)).unwrap();
-        let third = keep(&schedule, b"three", at(2)).unwrap();
+        keep(&schedule, backup(b"two"), at(1)).await.unwrap();
+        let third = keep(&schedule, backup(b"three"), at(2)).await.unwrap();
         assert!(!first.exists());
         assert_eq!(backups(&schedule.dir).unwrap().last(), Some(&third));
         assert_eq!(fs::read(third).unwrap(), b"three");
+
+        let too_large = Backup { blob_bytes: u64::MAX, ..backup(b"four") };
+        assert_eq!(keep(&schedule, too_large, at(3)).await.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(
+            fs::read_dir(&schedule.dir).unwrap().count(),
+            2,
+            "a failure deletes none and leaves no draft"
+        );
     }
 
     #[test]
     fn a_backup_is_read_as_what_it_is_of() {
-        let bytes = encode(&State::default(), 3, Timestamp::from_unix_ms(5));
+        let bytes = encode(&State::default(), 3, Timestamp::from_unix_ms(5), &BTreeMap::new(), false);
         let (header, state) = berth_process::backup::read(&bytes).unwrap();
         assert_eq!((header.generation, header.taken_at_ms), (3, 5));
         assert_eq!(State::decode_snapshot(state).unwrap(), State::default());

@@ -5,6 +5,8 @@
 //!
 //! The audit trail has a share of the rest. Logs also leave some room above the reserve, into which the trail grows, so
 //! logs give way to it and never the reverse.
+//!
+//! Blobs cannot be dropped, so they stop growing first: an upload is rejected while logs and the trail still have room.
 
 use std::io;
 use std::path::Path;
@@ -32,6 +34,9 @@ const LOG_PART: u64 = 16;
 const AUDIT_PART: u64 = 10;
 /// Logs leave this part of the reserve free in addition: more than the trail writes until they next give way.
 const HEADROOM_PART: u64 = 8;
+
+/// Blobs leave this part of the reserve free in addition to what logs leave, so that logs always have some room.
+const LOG_ROOM_PART: u64 = 2;
 
 /// What has to be free beside what is written: sled takes half a mebibyte at a time.
 const MARGIN: u64 = 2 << 20;
@@ -77,6 +82,12 @@ impl Space {
         self.reserve() / HEADROOM_PART
     }
 
+    /// Whether blobs may grow by so many bytes.
+    pub(crate) fn has_room_for_blobs(self, bytes: u64) -> bool {
+        let floor = self.reserve() + self.audit_headroom() + self.reserve() / LOG_ROOM_PART;
+        self.free >= floor.saturating_add(bytes)
+    }
+
     /// What something may have that has `used` now and may have `most` at most.
     pub(crate) fn allowance(self, used: u64, most: u64) -> u64 {
         (used + self.free).saturating_sub(self.reserve()).min(most)
@@ -111,5 +122,14 @@ mod tests {
         let full = Space { free: GIB, ..large };
         assert!(full.is_used_up() && !large.is_used_up());
         assert_eq!(full.allowance(5 * GIB, 10 * GIB), 2 * GIB, "what it has gives way");
+    }
+
+    #[test]
+    fn blobs_stop_while_logs_still_have_room() {
+        let space = Space { total: 100 * GIB, free: 7 * GIB };
+        assert!(space.has_room_for_blobs(512 * MIB));
+        assert!(!space.has_room_for_blobs(512 * MIB + 1) && !space.has_room_for_blobs(u64::MAX));
+        let filled = Space { free: space.free - 512 * MIB, ..space };
+        assert_eq!(filled.allowance(0, u64::MAX) - filled.audit_headroom(), 2 * GIB);
     }
 }

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use berth_model::ec2::network::{Addressing, Block, ParseBlockError};
-use berth_model::elbv2::address::Pool;
+use berth_model::ec2::network::{Addressing, Block};
+#[cfg(doc)]
 use berth_model::plan::Policy;
 use berth_process::config::{NonZeroDuration, load_file};
 use clap::Parser;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::Schedule;
 use crate::limits::{AUDIT_MIB, CALLS_PER_KEY, LOG_ARCHIVE_MIB, LOG_MIB_BEFORE_SNAPSHOT};
-use crate::raft::Salvage;
 
+pub mod blobs;
+mod derived;
 mod mistakes;
 
 /// A Berth controller: replicates the cluster's state and serves the API.
@@ -26,7 +26,7 @@ pub struct Args {
     /// Path to the `controller.json` from `berth init`.
     #[arg(long, env = "BERTH_IDENTITY", value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Directory for the Raft log, snapshots, container logs and metrics.
+    /// Directory for the Raft log, snapshots, container logs, metrics and images.
     #[arg(long, env = "BERTH_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Listen address for gRPC [default: 0.0.0.0:7400].
@@ -57,6 +57,9 @@ pub struct Args {
     /// Number of backups to retain [default: 7].
     #[arg(long, value_name = "COUNT")]
     backups_kept: Option<usize>,
+    /// Include images and S3 objects in periodic backups.
+    #[arg(long)]
+    backup_images: bool,
     /// Listen address for /metrics, /healthz and /readyz [default: 127.0.0.1:7401].
     #[arg(long, env = "BERTH_OPS_LISTEN", value_name = "IP:PORT")]
     ops_listen: Option<SocketAddr>,
@@ -128,7 +131,10 @@ pub struct Args {
     /// JSON file with "keyId" and "hmacKey", for an ACME server that requires external account binding.
     #[arg(long, env = "BERTH_ACME_EAB_FILE", value_name = "FILE")]
     acme_eab_file: Option<PathBuf>,
-    /// Registry for which `aws ecr get-login-password` and `get-authorization-token` return credentials.
+    /// HOST[:PORT] at which clients reach the built-in registry, such as a load balancer [default: the AWS address].
+    #[arg(long, env = "BERTH_REGISTRY_HOST", value_name = "HOST")]
+    registry_host: Option<String>,
+    /// Outside registry for which `aws ecr get-login-password` and `get-authorization-token` return credentials.
     #[arg(long, env = "BERTH_REGISTRY", value_name = "URL", requires = "registry_secret")]
     registry: Option<String>,
     /// Name or ARN of the secret with the registry's {"username": …, "password": …}.
@@ -146,6 +152,8 @@ pub struct Args {
     /// Maximum disk space for the audit trail on this controller [default: 1024].
     #[arg(long, value_name = "MIB")]
     audit_mib: Option<u64>,
+    #[command(flatten)]
+    blob: blobs::Args,
     /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
@@ -189,6 +197,8 @@ pub struct Config {
     pub backup_every: NonZeroDuration,
     /// How many are kept.
     pub backups_kept: usize,
+    /// Whether they include images and S3 objects.
+    pub backup_images: bool,
     /// Where to serve metrics and health.
     pub ops_listen: SocketAddr,
     /// Where to serve the API as AWS does.
@@ -236,6 +246,8 @@ pub struct Config {
     pub acme_directory: Option<String>,
     /// Credentials for external account binding.
     pub acme_eab_file: Option<PathBuf>,
+    /// The host in the `repositoryUri` of the built-in registry.
+    pub registry_host: Option<String>,
     /// URL of the registry that clients of ECR are let into.
     pub registry: Option<String>,
     /// The secret with the credentials for it.
@@ -254,6 +266,8 @@ pub struct Config {
     pub log_json: bool,
     /// Where to send traces.
     pub otlp_endpoint: Option<String>,
+    /// The blob store.
+    pub blob: blobs::Config,
 }
 
 /// What to do with a configuration.
@@ -294,6 +308,7 @@ impl Default for Config {
             backup_dir: None,
             backup_every: NonZeroDuration::from_secs(24 * 3600),
             backups_kept: 7,
+            backup_images: false,
             ops_listen: SocketAddr::from(([127, 0, 0, 1], 7401)),
             aws_listen: SocketAddr::from(([127, 0, 0, 1], 7402)),
             aws_tls: false,
@@ -317,6 +332,7 @@ impl Default for Config {
             traffic_addresses: Vec::new(),
             acme_directory: None,
             acme_eab_file: None,
+            registry_host: None,
             registry: None,
             registry_secret: None,
             snapshot_entries: 20_000,
@@ -327,75 +343,8 @@ impl Default for Config {
             log: "info,openraft=off,fjall=warn,lsm_tree=warn".into(),
             log_json: false,
             otlp_endpoint: None,
+            blob: blobs::Config::default(),
         }
-    }
-}
-
-impl Config {
-    /// What planners are told.
-    pub fn policy(&self) -> Policy {
-        Policy {
-            healthy_after: self.task_healthy_after.get(),
-            instance_lost_after: self.instance_lost_after.get(),
-            retention: self.stopped_task_retention.get(),
-            rebalance_after: self.rebalance_after.get(),
-            ..Policy::default()
-        }
-    }
-
-    /// What the cluster is to begin again with, if it is to.
-    pub fn salvage(&self) -> Option<Salvage> {
-        match (self.recover, self.restore.clone()) {
-            (true, Some(backup)) => Some(Salvage::Either(backup)),
-            (false, Some(backup)) => Some(Salvage::Backup(backup)),
-            (true, None) => Some(Salvage::Survivor),
-            (false, None) => None,
-        }
-    }
-
-    /// When backups are written, if they are.
-    pub fn backups(&self) -> Option<Schedule> {
-        let (every, kept) = (self.backup_every.get(), self.backups_kept);
-        self.backup_dir.clone().map(|dir| Schedule { dir, every, kept })
-    }
-
-    /// Where tasks get addresses from.
-    pub fn addressing(&self) -> Result<Addressing, String> {
-        let range = self.task_network.parse().map_err(|error: ParseBlockError| error.to_string())?;
-        let addressing = Addressing {
-            range,
-            block_prefix: self.task_network_block,
-            overlay_only: self.task_network_overlay,
-            encrypted: self.task_network_encryption,
-        };
-        addressing.mistake().map_or(Ok(addressing), Err)
-    }
-
-    /// What load balancers get addresses from.
-    pub fn pool(&self) -> Result<Pool, ParseBlockError> {
-        let block = |text: &String| match text.contains('/') {
-            true => text.parse::<Block>(),
-            false => format!("{text}/32").parse(),
-        };
-        self.traffic_addresses.iter().map(block).collect::<Result<_, _>>().map(Pool::new)
-    }
-
-    /// What consensus is told.
-    pub fn consensus(&self) -> crate::raft::Config {
-        let defaults = crate::raft::Config::default();
-        crate::raft::Config {
-            snapshot_every_entries: self.snapshot_entries,
-            snapshot_every_mib: self.snapshot_mib,
-            keep_entries: defaults.keep_entries.min(self.snapshot_entries),
-            ..defaults
-        }
-    }
-
-    /// Names and addresses that the certificate is for, beyond the one that every certificate has.
-    pub fn certificate_names(&self) -> Vec<String> {
-        let host =
-            self.advertise.rsplit_once(':').map(|(host, _port)| host.trim_matches(['[', ']']).to_owned());
-        host.into_iter().chain([self.listen.ip().to_string()]).collect()
     }
 }
 
@@ -442,6 +391,7 @@ impl Args {
             backup_dir: self.backup_dir.or(file.backup_dir),
             backup_every: self.backup_every.unwrap_or(file.backup_every),
             backups_kept: self.backups_kept.unwrap_or(file.backups_kept),
+            backup_images: self.backup_images || file.backup_images,
             ops_listen: self.ops_listen.unwrap_or(file.ops_listen),
             aws_listen: self.aws_listen.unwrap_or(file.aws_listen),
             aws_tls: self.aws_tls || file.aws_tls || self.aws_tls_key.is_some() || file.aws_tls_key.is_some(),
@@ -469,6 +419,7 @@ impl Args {
             },
             acme_directory: self.acme_directory.or(file.acme_directory),
             acme_eab_file: self.acme_eab_file.or(file.acme_eab_file),
+            registry_host: self.registry_host.or(file.registry_host),
             registry: self.registry.or(file.registry),
             registry_secret: self.registry_secret.or(file.registry_secret),
             snapshot_entries: self.snapshot_entries.unwrap_or(file.snapshot_entries),
@@ -478,6 +429,7 @@ impl Args {
             log: self.log.unwrap_or(file.log),
             log_json: self.log_json || file.log_json,
             otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),
+            blob: self.blob.over(file.blob),
         }
     }
 }

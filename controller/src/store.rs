@@ -1,5 +1,6 @@
 //! Data that is stored on the controllers' disks, outside the Raft log.
 
 pub(crate) mod audit;
+pub mod blobs;
 pub mod logs;
 pub mod metrics;

@@ -21,6 +21,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} takes more than 100 ms to sync a write.
+      - alert: BerthBlobsAreMissing
+        expr: berth_blobs_missing > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} blobs of images or S3 objects. Its disk may be full."
+      - alert: BerthBlobsAreDamaged
+        expr: increase(berth_blobs_damaged_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} found blobs that do not match their digests. Check its disk."
       - alert: BerthTasksAreLost
         expr: max(berth_tasks_lost) > 0
         for: 5m

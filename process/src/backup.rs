@@ -5,9 +5,17 @@
 //! {"clusterId":"…","takenAtMs":…,"sha256":"…"}
 //! the state, to the end
 //! ```
+//!
+//! A backup with images has version 2. Its header gives the length of the state, and [`Blobs`] follow it.
+
+use std::io::{self, BufRead, Read as _};
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+
+mod blobs;
+
+pub use blobs::{Blobs, blob_head, end};
 
 /// What a backup says of itself. Members are only ever added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +43,14 @@ pub struct Header {
     pub running_tasks: u64,
     /// Registered instances in it.
     pub instances: u64,
+    /// Blobs that the state references: the content of images and S3 objects.
+    pub blobs: u64,
+    /// Their total size.
+    pub blob_bytes: u64,
+    /// Whether they follow the state.
+    pub includes_images: bool,
+    /// The length of the state.
+    pub state_bytes: u64,
     /// Of the state, in hexadecimal digits.
     pub sha256: String,
 }
@@ -46,7 +62,9 @@ pub enum Error {
     #[error("it is not a Berth backup: it does not begin with `BERTH BACKUP`")]
     Foreign,
     /// A later Berth wrote them.
-    #[error("it has format version {0}, but this release reads version 1: restore it with a newer release")]
+    #[error(
+        "it has format version {0}, but this release reads versions 1 and 2: restore it with a newer release"
+    )]
     Version(String),
     /// The second line is not what it should be.
     #[error("it is damaged: its metadata cannot be read")]
@@ -54,47 +72,97 @@ pub enum Error {
     /// The end is missing, or bytes have changed.
     #[error("it is damaged or truncated: checksum mismatch")]
     Checksum,
+    /// Reading failed.
+    #[error("it cannot be read: {0}")]
+    Read(String),
 }
 
 const MAGIC: &str = "BERTH BACKUP ";
+/// Without images, a backup stays readable for releases that do not know them.
 const VERSION: &str = "1";
+const VERSION_WITH_IMAGES: &str = "2";
 
-/// Longer first lines are not ours.
-const LINE_BYTES: usize = 64 << 10;
+/// Longer lines are not ours.
+const LINE_BYTES: u64 = 64 << 10;
 
 /// What comes before the bytes of a state.
 #[must_use]
 pub fn head(header: Header, state: &[u8]) -> Vec<u8> {
-    let header = Header { sha256: checksum(state), ..header };
+    let header = Header { sha256: checksum(state), state_bytes: state.len() as u64, ..header };
+    let version = if header.includes_images { VERSION_WITH_IMAGES } else { VERSION };
     let line = serde_json::to_string(&header).expect("text and numbers are JSON");
-    format!("{MAGIC}{VERSION}\n{line}\n").into_bytes()
+    format!("{MAGIC}{version}\n{line}\n").into_bytes()
 }
 
-/// What a backup says of itself, and the state in it. Everything is checked.
+/// What a backup in memory says of itself, and the state in it. Everything is checked.
 pub fn read(bytes: &[u8]) -> Result<(Header, &[u8]), Error> {
-    let (first, rest) = line(bytes).ok_or(Error::Foreign)?;
+    let mut rest = bytes;
+    let header = read_header(&mut rest)?;
+    let length =
+        if header.includes_images { usize::try_from(header.state_bytes).ok() } else { Some(rest.len()) };
+    let (state, rest) = length.and_then(|length| rest.split_at_checked(length)).ok_or(Error::Checksum)?;
+    check(&header, state)?;
+    Blobs::new(header.includes_images.then_some(rest)).verify()?;
+    Ok((header, state))
+}
+
+/// The header and the checked state of a backup of any size, and its blobs, which are yet to be read.
+pub fn open<R: BufRead>(mut input: R) -> Result<(Header, Vec<u8>, Blobs<R>), Error> {
+    let (header, mut state) = (read_header(&mut input)?, Vec::new());
+    let length = if header.includes_images { header.state_bytes } else { u64::MAX };
+    input.by_ref().take(length).read_to_end(&mut state)?;
+    check(&header, &state)?;
+    let blobs = Blobs::new(header.includes_images.then_some(input));
+    Ok((header, state, blobs))
+}
+
+fn read_header(input: &mut impl BufRead) -> Result<Header, Error> {
+    let first = read_line(input)?.ok_or(Error::Foreign)?;
     let version = first.strip_prefix(MAGIC).ok_or(Error::Foreign)?;
-    if version != VERSION {
+    if ![VERSION, VERSION_WITH_IMAGES].contains(&version) {
         return Err(Error::Version(version.chars().take(16).collect()));
     }
-    let (second, state) = line(rest).ok_or(Error::Description)?;
-    let header: Header = serde_json::from_str(second).map_err(|_malformed| Error::Description)?;
-    if header.sha256 == checksum(state) { Ok((header, state)) } else { Err(Error::Checksum) }
+    let second = read_line(input)?.ok_or(Error::Description)?;
+    let header: Header = serde_json::from_str(&second).map_err(|_malformed| Error::Description)?;
+    if header.includes_images == (version == VERSION_WITH_IMAGES) {
+        Ok(header)
+    } else {
+        Err(Error::Description)
+    }
 }
 
-fn line(bytes: &[u8]) -> Option<(&str, &[u8])> {
-    let end = bytes.iter().take(LINE_BYTES).position(|byte| *byte == b'\n')?;
-    Some((std::str::from_utf8(&bytes[..end]).ok()?, &bytes[end + 1..]))
+fn check(header: &Header, state: &[u8]) -> Result<(), Error> {
+    if header.sha256 == checksum(state) { Ok(()) } else { Err(Error::Checksum) }
+}
+
+/// None unless a line of text follows.
+fn read_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
+    let mut line = Vec::new();
+    input.take(LINE_BYTES).read_until(b'\n', &mut line)?;
+    Ok(line.pop().filter(|last| *last == b'\n').and_then(|_| String::from_utf8(line).ok()))
 }
 
 /// SHA-256 as text.
 pub fn checksum(state: &[u8]) -> String {
-    digest(&SHA256, state).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(digest(&SHA256, state).as_ref())
+}
+
+fn hex(hash: &[u8]) -> String {
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+// === impl Error ===
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Read(error.to_string())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entropy::Entropy;
 
     fn backup() -> Vec<u8> {
         let header = Header { cluster_id: "c".to_owned(), revision: 7, ..Header::default() };
@@ -117,7 +185,44 @@ mod tests {
         let mut changed = backup.clone();
         *changed.last_mut().unwrap() = b' ';
         assert_eq!(read(&changed), Err(Error::Checksum));
-        assert_eq!(read(b"BERTH BACKUP 2\n{}\n"), Err(Error::Version("2".to_owned())));
+        assert_eq!(read(b"BERTH BACKUP 3\n{}\n"), Err(Error::Version("3".to_owned())));
         assert_eq!(read(b"PK\x03\x04"), Err(Error::Foreign));
+    }
+
+    #[test]
+    fn a_backup_from_before_images_is_read() {
+        let old = format!("BERTH BACKUP 1\n{{\"sha256\":\"{}\"}}\nstate", checksum(b"state"));
+        let (header, state, blobs) = open(old.as_bytes()).unwrap();
+        assert_eq!((header.includes_images, &state[..], blobs.verify()), (false, &b"state"[..], Ok(0)));
+    }
+
+    #[test]
+    fn blobs_are_read_as_written_and_no_cut_or_change_goes_unnoticed() {
+        for seed in 0..300 {
+            let entropy = Entropy::seeded(seed);
+            let below = |bound: usize| usize::try_from(entropy.below(bound as u64)).unwrap();
+            let mut contents: Vec<_> = (0..below(4)).map(|_| vec![0; below(40)]).collect();
+            contents.iter_mut().for_each(|content| entropy.fill(content));
+            let mut file = head(Header { includes_images: true, ..Header::default() }, b"state");
+            let header_bytes = file.len();
+            file.extend(b"state");
+            for content in &contents {
+                file.extend(blob_head(&format!("sha256:{}", checksum(content)), content.len() as u64));
+                file.extend(content);
+            }
+            file.extend(end(contents.len() as u64));
+            assert_eq!(read(&file).unwrap().1, b"state");
+            let (_, _, mut blobs) = open(&file[..]).unwrap();
+            for content in &contents {
+                assert_eq!(blobs.next_blob(), Ok(Some(format!("sha256:{}", checksum(content)))));
+                assert_eq!(&blobs.next_chunk().unwrap().unwrap_or_default(), content);
+            }
+            assert_eq!(blobs.verify(), Ok(contents.len() as u64));
+
+            assert!(read(&file[..below(file.len())]).is_err(), "seed {seed}");
+            let at = header_bytes + below(file.len() - header_bytes);
+            file[at] ^= 1 << below(8);
+            assert!(read(&file).is_err(), "seed {seed}");
+        }
     }
 }

@@ -16,12 +16,13 @@ mod names;
 mod network;
 mod placement;
 mod proxy;
+mod registry;
 mod update;
 mod writes;
 
 use std::time::Duration;
 
-use berth_tests::harness::{require_docker, require_hosts};
+use berth_tests::harness::{require_docker, require_hosts, require_registry};
 
 #[tokio::main]
 async fn main() {
@@ -43,10 +44,15 @@ async fn main() {
         writes::measure().await;
     }
     if is_wanted("api") {
-        api::measure().await;
+        Box::pin(api::measure()).await;
     }
     if is_wanted("proxy") {
         proxy::measure().await;
+    }
+    if is_wanted("registry")
+        && let Some(docker_registry) = require_registry()
+    {
+        registry::measure(&docker_registry).await;
     }
     if is_wanted("deployments") && require_docker() {
         deployments::measure().await;

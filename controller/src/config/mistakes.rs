@@ -35,6 +35,14 @@ impl Config {
         if self.registry.is_some() != self.registry_secret.is_some() {
             mistakes.push("--registry and --registry-secret must be used together".into());
         }
+        // Docker takes the first part of an image name for a host only if it has a dot or a port.
+        let is_host = |host: &str| {
+            host.contains(['.', ':']) && !host.contains('@') && host.parse::<http::uri::Authority>().is_ok()
+        };
+        if self.registry_host.as_deref().is_some_and(|host| !is_host(host)) {
+            mistakes.push("--registry-host must be HOST:PORT or a domain name, without a scheme".into());
+        }
+        mistakes.extend(self.blob.mistakes());
         mistakes.extend(self.consensus().mistakes());
         mistakes.extend(self.addressing().err().map(|mistake| format!("task_network: {mistake}")));
         mistakes.extend(self.pool().err().map(|mistake| format!("traffic_addresses: {mistake}")));

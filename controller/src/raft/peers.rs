@@ -68,6 +68,11 @@ impl Consensus {
     pub(crate) fn peer_apart(&self, address: &str) -> PeerClient {
         self.peers().connect(address)
     }
+
+    /// A new connection with this controller's credentials, for another service of the controller at this address.
+    pub(crate) fn channel_apart(&self, address: &str) -> InterceptedService<Channel, Signer> {
+        InterceptedService::new(self.peers().connector.channel(address), self.peers().signer.clone())
+    }
 }
 
 // === impl Peers ===

@@ -220,13 +220,14 @@ async fn what_is_left(dir: &Path, setup: &Setup) -> Result<State, StartError> {
 /// The state in a backup, and the generation of its cluster.
 fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(State, u64), StartError> {
     let unreadable = |source| SalvageError::Unreadable { path: file.to_owned(), source };
-    let bytes = fs::read(file).map_err(unreadable)?;
-    let (header, state) =
-        backup::read(&bytes).map_err(|source| SalvageError::Backup { path: file.to_owned(), source })?;
-    let state = State::decode_snapshot(state).map_err(super::SnapshotError::from)?;
+    let input = io::BufReader::new(fs::File::open(file).map_err(unreadable)?);
+    let (header, state, _blobs) =
+        backup::open(input).map_err(|source| SalvageError::Backup { path: file.to_owned(), source })?;
+    let state = State::decode_snapshot(&state).map_err(super::SnapshotError::from)?;
     check(dir, &state, cluster_id)?;
     warn!(
         backup = %file.display(), taken_at_ms = header.taken_at_ms, revision = header.revision,
+        includes_images = header.includes_images,
         "recovering the cluster from a backup; changes made after the backup are lost"
     );
     Ok((state, header.generation))

@@ -1,0 +1,394 @@
+//! The blob store: immutable bytes, addressed by digest, on the controllers' disks or in an S3-compatible store.
+//!
+//! It has no Raft commands. A writer stores the bytes first and then proposes the command that names them. What the state does
+//! not name is swept once it is older than the grace period. A command that names a blob without storing it again must
+//! therefore check, when it is applied, that the blob is still referenced.
+//!
+//! Hashing and file I/O that can block run on blocking threads, and peers use connections that Raft does not share.
+
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::digest::Digest;
+use berth_model::state::{State, View};
+use berth_process::clock::Clock;
+use berth_process::entropy::Entropy;
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::blob::v1::blob_peers_server::BlobPeersServer;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use prometheus_client::registry::Registry;
+
+use crate::raft::Consensus;
+
+mod bucket;
+mod disk;
+mod draft;
+mod file;
+mod hash;
+mod limits;
+mod metrics;
+mod peers;
+mod read;
+mod repair;
+mod replicate;
+mod service;
+mod sweep;
+mod upload;
+mod wire;
+
+use bucket::Bucket;
+pub use bucket::BucketSettings;
+use disk::Disk;
+pub(crate) use hash::verified;
+pub use limits::MAX_BLOB_BYTES;
+use metrics::Metrics;
+use peers::Peers;
+use read::Reach;
+pub use service::Service;
+pub use upload::{ParseUploadIdError, UploadId};
+
+/// The content of a blob, or a part of it.
+pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
+
+/// The blob store. Cheap to clone.
+#[derive(Clone)]
+pub struct Blobs(Arc<Store>);
+
+/// A blob that was stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored {
+    /// The digest of its content.
+    pub digest: Digest,
+    /// Its length in bytes.
+    pub size: u64,
+}
+
+/// What the operator has configured.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The S3-compatible store. Without one, blobs are on the controllers' disks.
+    pub bucket: Option<BucketSettings>,
+    /// The most that blobs and uploads may use of this controller's disk.
+    pub max_bytes: Option<u64>,
+    /// The age below which an unreferenced blob is retained.
+    pub grace: Duration,
+    /// The interval between sweeps.
+    pub sweep_every: Duration,
+    /// The interval between verifications of all blobs on the disk.
+    pub scrub_every: Duration,
+}
+
+/// Why an operation failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The upload has ended or expired, belongs to another owner, or its controller has restarted.
+    #[error("the upload does not exist")]
+    UnknownUpload,
+    /// The bytes do not continue the upload.
+    #[error("the upload continues at offset {expected}")]
+    Offset {
+        /// The length of the upload.
+        expected: u64,
+    },
+    /// The content has another digest. The upload is discarded.
+    #[error("the content has the digest {actual}")]
+    DigestMismatch {
+        /// Its digest.
+        actual: Digest,
+    },
+    /// The upload is discarded.
+    #[error("a blob may have at most {limit} bytes")]
+    TooLarge {
+        /// The limit in bytes.
+        limit: u64,
+    },
+    /// The body broke off or stalled. The upload retains what has arrived.
+    #[error("cannot read the request body")]
+    Body(#[source] io::Error),
+    /// This controller, or too many of the others, have no room. The upload is discarded.
+    #[error("the blob store is full")]
+    Full,
+    /// This controller stages as many uploads as it may.
+    #[error("too many uploads are in progress")]
+    TooManyUploads,
+    /// No controller has the blob, and neither has the S3-compatible store.
+    #[error("the content of {0} is missing from the blob store")]
+    Missing(Digest),
+    /// The operation can be retried.
+    #[error("the blob store is unavailable: {0}")]
+    Unavailable(String),
+}
+
+/// Why the blob store cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// A file that a flag names cannot be used.
+    #[error("cannot use {} ({flag})", path.display())]
+    File {
+        /// The flag.
+        flag: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// Why not.
+        #[source]
+        source: io::Error,
+    },
+    /// The settings of the S3-compatible store are wrong.
+    #[error("cannot set up the client for --blob-store")]
+    Bucket(#[source] Box<object_store::Error>),
+}
+
+/// Writes blobs to a data directory on which no controller runs yet.
+pub(crate) struct Import(Arc<Disk>);
+
+struct Store {
+    /// None in a simulation.
+    disk: Option<Arc<Disk>>,
+    bucket: Option<Bucket>,
+    peers: Peers,
+    uploads: upload::Table,
+    copying: replicate::Copying,
+    metrics: Metrics,
+    settings: Settings,
+    clock: Clock,
+    entropy: Entropy,
+    shutdown: Shutdown,
+    #[cfg(test)]
+    directory: Option<tempfile::TempDir>,
+}
+
+// === impl Blobs ===
+
+impl Blobs {
+    /// Opens the store below `data_dir` and starts its background tasks.
+    pub fn start(
+        settings: &Settings,
+        data_dir: Option<&Path>,
+        cluster_id: &str,
+        consensus: &Consensus,
+        shutdown: &Shutdown,
+        registry: &mut Registry,
+    ) -> Result<Self, StartError> {
+        let (clock, entropy) = (consensus.clock().clone(), consensus.entropy().clone());
+        let mut store = Store::new(settings, data_dir, clock, entropy, shutdown.child());
+        store.peers = Peers::new(Some(consensus.clone()));
+        if let Some(bucket) = &settings.bucket {
+            let client = bucket.client()?;
+            store.bucket = Some(Bucket::new(client, &bucket.prefix, cluster_id, store.metrics.clone()));
+        }
+        store.metrics.register(registry);
+        let store = Arc::new(store);
+        if let Some(disk) = &store.disk {
+            let (disk, consensus) = (|| Arc::clone(disk), || consensus.clone());
+            let store = || Arc::clone(&store);
+            store().spawn("blob replication", OnError::Shutdown, repair::fill(store(), disk(), consensus()));
+            store().spawn("blob scrub", OnError::Shutdown, repair::scrub(store(), disk()));
+            store().spawn("blob sweep", OnError::Shutdown, sweep::run(store(), disk(), consensus()));
+            store().spawn("upload expiry", OnError::Shutdown, upload::expire(store()));
+        }
+        Ok(Self(store))
+    }
+
+    /// A store in a temporary directory, without peers or background tasks.
+    #[cfg(test)]
+    pub(crate) fn temporary() -> Self {
+        Self(Arc::new(Store::temporary(&Settings::default(), Clock::system())))
+    }
+
+    /// The service that other controllers call. It relies on the API's middleware to admit only them.
+    pub fn peer_server(&self) -> BlobPeersServer<Service> {
+        BlobPeersServer::new(Service(Arc::clone(&self.0)))
+    }
+
+    /// The age below which an unreferenced blob is retained.
+    pub fn grace(&self) -> Duration {
+        self.0.settings.grace
+    }
+
+    /// Starts an upload, which only `owner` can use, through any controller.
+    pub async fn begin(&self, owner: &str) -> Result<UploadId, Error> {
+        self.0.begin(owner).await
+    }
+
+    /// The length of an upload.
+    pub async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
+        match self.0.peers.staging(id)? {
+            Some(peer) => peer.offset(owner, id).await,
+            None => self.0.offset(owner, id).await,
+        }
+    }
+
+    /// Appends to an upload whose length is `at`, and returns its new length.
+    pub async fn append(
+        &self,
+        owner: &str,
+        id: UploadId,
+        at: Option<u64>,
+        body: ByteStream,
+    ) -> Result<u64, Error> {
+        match self.0.peers.staging(id)? {
+            Some(peer) => Box::pin(peer.append(owner, id, at, body)).await,
+            None => Box::pin(self.0.append(owner, id, at, body)).await,
+        }
+    }
+
+    /// Ends an upload. The blob is then on a majority of the controllers' disks, or in the S3-compatible store.
+    pub async fn commit(
+        &self,
+        owner: &str,
+        id: UploadId,
+        expected: Option<&Digest>,
+    ) -> Result<Stored, Error> {
+        match self.0.peers.staging(id)? {
+            Some(peer) => Box::pin(peer.commit(owner, id, expected)).await,
+            None => Box::pin(self.0.commit(owner, id, expected)).await,
+        }
+    }
+
+    /// Discards an upload.
+    pub async fn abort(&self, owner: &str, id: UploadId) -> Result<(), Error> {
+        match self.0.peers.staging(id)? {
+            Some(peer) => peer.abort(owner, id).await,
+            None => self.0.abort(owner, id).await,
+        }
+    }
+
+    /// Stores a whole blob. An error or a cancellation leaves no upload behind.
+    pub async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<Stored, Error> {
+        Box::pin(self.0.put(body, expected)).await
+    }
+
+    /// A range of a blob. If its source fails, the stream continues from another one.
+    pub async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
+        Box::pin(self.0.read(blob, range, Reach::Everywhere)).await
+    }
+
+    /// False if the blob is lost, so that a client should upload it again. True if that cannot be determined now.
+    pub async fn is_available(&self, blob: &Stored) -> bool {
+        Box::pin(self.0.is_available(blob)).await
+    }
+
+    /// How many of the blobs that `view` references only this controller has. None count for one that does not respond.
+    pub async fn only_on(&self, controller_id: u64, view: View) -> usize {
+        Box::pin(self.0.only_on(controller_id, view)).await
+    }
+}
+
+impl std::fmt::Debug for Blobs {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Blobs")
+    }
+}
+
+// === impl Settings ===
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            bucket: None,
+            max_bytes: None,
+            // Longer than any push takes from its first layer to its manifest.
+            grace: Duration::from_secs(6 * 3_600),
+            sweep_every: Duration::from_secs(600),
+            scrub_every: Duration::from_secs(7 * 24 * 3_600),
+        }
+    }
+}
+
+// === impl Error ===
+
+impl Error {
+    fn stopping() -> Self {
+        Self::Unavailable("this controller is stopping".into())
+    }
+
+    /// A failure of this controller's disk.
+    fn disk(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
+            _ => Self::Unavailable(format!("disk error: {error}")),
+        }
+    }
+}
+
+// === impl Import ===
+
+impl Import {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Self(Arc::new(Disk::open(data_dir, None, Clock::system(), Metrics::default())))
+    }
+
+    /// Stores a blob if it has this digest.
+    pub(crate) async fn put(&self, digest: &Digest, body: ByteStream) -> Result<(), Error> {
+        replicate::store_here(&self.0, digest, body).await
+    }
+}
+
+// === impl Store ===
+
+impl Store {
+    fn new(
+        settings: &Settings,
+        data_dir: Option<&Path>,
+        clock: Clock,
+        entropy: Entropy,
+        shutdown: Shutdown,
+    ) -> Self {
+        let metrics = Metrics::default();
+        let open = |data_dir| Disk::open(data_dir, settings.max_bytes, clock.clone(), metrics.clone());
+        Self {
+            disk: data_dir.map(open).map(Arc::new),
+            bucket: None,
+            peers: Peers::new(None),
+            uploads: upload::Table::default(),
+            copying: replicate::Copying::default(),
+            metrics,
+            settings: settings.clone(),
+            clock,
+            entropy,
+            shutdown,
+            #[cfg(test)]
+            directory: None,
+        }
+    }
+
+    #[cfg(test)]
+    fn temporary(settings: &Settings, clock: Clock) -> Self {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store = Self::new(settings, Some(directory.path()), clock, Entropy::system(), Shutdown::new());
+        Self { directory: Some(directory), ..store }
+    }
+
+    fn disk(&self) -> Result<&Arc<Disk>, Error> {
+        self.disk.as_ref().ok_or_else(|| Error::Unavailable("this controller has no data directory".into()))
+    }
+
+    /// Runs a task until it ends or the controller stops.
+    fn spawn(&self, name: &'static str, on_error: OnError, task: impl Future<Output = ()> + Send + 'static) {
+        let (token, task) = (self.shutdown.token().clone(), Box::pin(task));
+        self.shutdown.spawn(name, on_error, async move {
+            token.run_until_cancelled_owned(task).await;
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
+}
+
+/// When this state began, by a bootstrap or by a restore. Blobs from before may belong to a state that it replaced.
+///
+/// The bootstrap is dated by the oldest access key. If that is deleted the epoch advances, which only delays the sweep.
+fn epoch_ms(state: &State) -> i64 {
+    let born = || state.access_keys().map(|key| key.created_at).min();
+    state.restored_at().or_else(born).map_or(0, |began| began.unix_ms())
+}
+
+/// Runs file I/O or hashing on a blocking thread. The job runs to its end even if the future is dropped.
+async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(job).await.map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests;

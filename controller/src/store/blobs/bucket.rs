@@ -1,0 +1,220 @@
+//! Blobs in an S3-compatible store, as `PREFIX/CLUSTER/sha256/HEX/EPOCH_TIME_RANDOM`.
+//!
+//! Every commit writes a new key, so the sweep cannot delete a blob that was uploaded again after it listed the bucket. The
+//! cluster id separates clusters that share a prefix. The epoch separates a restored cluster from the one that was backed up,
+//! which may still be running: each records in `PREFIX/CLUSTER/epochs/EPOCH` that it does.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use berth_model::core::digest::Digest;
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use super::hash::{digest_of, verified_and};
+use super::limits::{BUCKET_UPLOADS, PARTS};
+use super::metrics::Metrics;
+use super::{ByteStream, Error, Stored};
+
+mod settings;
+mod write;
+
+pub use settings::BucketSettings;
+
+const EPOCHS: &str = "epochs";
+
+/// Keys that are cached. When there are more, the cache starts again.
+const CACHED_KEYS: usize = 10_000;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Bucket {
+    client: Arc<dyn ObjectStore>,
+    root: Path,
+    /// Where blobs were last found.
+    keys: Arc<Mutex<BTreeMap<Digest, Path>>>,
+    uploads: Arc<Semaphore>,
+    parts: Arc<Semaphore>,
+    metrics: Metrics,
+}
+
+/// One copy of a blob.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Object {
+    pub(super) key: Path,
+    pub(super) size: u64,
+    pub(super) epoch_ms: i64,
+    /// The later of the time in its key and the time that the store reports.
+    pub(super) written_ms: i64,
+}
+
+/// Everything that this cluster has in the bucket.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) blobs: BTreeMap<Digest, Vec<Object>>,
+    /// When the cluster of each epoch last swept.
+    pub(super) epochs: BTreeMap<i64, i64>,
+}
+
+/// The copy that is read and retained: the newest of the right size.
+pub(super) fn newest<'a>(copies: impl IntoIterator<Item = &'a Object>, size: u64) -> Option<&'a Object> {
+    copies.into_iter().filter(|copy| copy.size == size).max_by_key(|copy| (copy.written_ms, &copy.key))
+}
+
+// === impl Bucket ===
+
+impl Bucket {
+    pub(super) fn new(
+        client: Arc<dyn ObjectStore>,
+        prefix: &str,
+        cluster_id: &str,
+        metrics: Metrics,
+    ) -> Self {
+        Self {
+            client,
+            root: Path::from(prefix).join(cluster_id),
+            keys: Arc::default(),
+            uploads: Arc::new(Semaphore::new(BUCKET_UPLOADS)),
+            parts: Arc::new(Semaphore::new(PARTS)),
+            metrics,
+        }
+    }
+
+    pub(super) async fn has(&self, blob: &Stored) -> Result<bool, Error> {
+        if let Some(key) = self.cached(&blob.digest) {
+            match self.client.head(&key).await {
+                Ok(found) if found.size == blob.size => return Ok(true),
+                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(unavailable(error)),
+            }
+        }
+        Ok(self.find(blob).await?.is_some())
+    }
+
+    /// A read of the whole blob also verifies it.
+    pub(super) async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
+        let mut opened = None;
+        if let Some(key) = self.cached(&blob.digest) {
+            opened = self.get(&key, range.clone()).await?.map(|content| (key, content));
+        }
+        if opened.is_none()
+            && let Some(key) = self.find(blob).await?
+        {
+            opened = self.get(&key, range.clone()).await?.map(|content| (key, content));
+        }
+        let (key, content) = opened.ok_or_else(|| Error::Missing(blob.digest.clone()))?;
+        if range != (0..blob.size) {
+            return Ok(content);
+        }
+        let (bucket, blob) = (self.clone(), blob.clone());
+        Ok(verified_and(content, blob.digest.clone(), move |is_intact| async move {
+            if !is_intact {
+                // If this fails, the next read tries again.
+                let _ = Box::pin(bucket.delete_if_damaged(&blob, &key)).await;
+            }
+        }))
+    }
+
+    pub(super) async fn list(&self) -> Result<Listing, Error> {
+        let (mut listing, mut objects) = (Listing::default(), self.client.list(Some(&self.root)));
+        while let Some(found) = objects.try_next().await.map_err(unavailable)? {
+            if let Some((digest, object)) = self.parse(&found) {
+                listing.blobs.entry(digest).or_default().push(object);
+            } else if let [directory, epoch] = &self.below_root(&found.location)[..]
+                && directory == EPOCHS
+                && let Ok(epoch) = epoch.parse()
+            {
+                listing.epochs.insert(epoch, found.last_modified.timestamp_millis());
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Records that the cluster of this epoch is running.
+    pub(super) async fn mark_epoch(&self, epoch_ms: i64) -> Result<(), Error> {
+        let key = self.root.clone().join(EPOCHS).join(epoch_ms.to_string());
+        self.client.put(&key, PutPayload::from_static(b"running\n")).await.map(drop).map_err(unavailable)
+    }
+
+    pub(super) async fn delete(&self, key: &Path) -> Result<(), Error> {
+        match self.client.delete(key).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    /// Reads a copy once more, because the first read may have been damaged on its way.
+    async fn delete_if_damaged(&self, blob: &Stored, key: &Path) -> Result<(), Error> {
+        let Some(content) = self.get(key, 0..blob.size).await? else { return Ok(()) };
+        if digest_of(content, blob.digest.algorithm()).await.is_ok_and(|actual| actual != blob.digest) {
+            self.delete(key).await?;
+            self.metrics.damaged.inc();
+            warn!(digest = %blob.digest, %key, "deleted a damaged blob from the bucket; upload it again");
+        }
+        Ok(())
+    }
+
+    async fn get(&self, key: &Path, range: Range<u64>) -> Result<Option<ByteStream>, Error> {
+        let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
+        match self.client.get_opts(key, options).await {
+            Ok(found) => Ok(Some(found.into_stream().map_err(io::Error::other).boxed())),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    async fn find(&self, blob: &Stored) -> Result<Option<Path>, Error> {
+        let found = self.client.list(Some(&self.directory(&blob.digest)));
+        let found: Vec<ObjectMeta> = found.try_collect().await.map_err(unavailable)?;
+        let copies: Vec<Object> = found.iter().filter_map(|found| Some(self.parse(found)?.1)).collect();
+        let key = newest(&copies, blob.size).map(|copy| copy.key.clone());
+        self.remember(&blob.digest, key.clone());
+        Ok(key)
+    }
+
+    fn cached(&self, digest: &Digest) -> Option<Path> {
+        self.keys.lock().get(digest).cloned()
+    }
+
+    fn remember(&self, digest: &Digest, key: Option<Path>) {
+        let mut keys = self.keys.lock();
+        if keys.len() >= CACHED_KEYS {
+            keys.clear();
+        }
+        match key {
+            Some(key) => keys.insert(digest.clone(), key),
+            None => keys.remove(digest),
+        };
+    }
+
+    fn directory(&self, digest: &Digest) -> Path {
+        digest.as_str().split(':').fold(self.root.clone(), |path, part| path.join(part))
+    }
+
+    /// None for a key that Berth did not write.
+    fn parse(&self, found: &ObjectMeta) -> Option<(Digest, Object)> {
+        let [algorithm, hex, name] = &self.below_root(&found.location)[..] else { return None };
+        let [epoch, time, _random] = name.split('_').collect::<Vec<_>>()[..] else { return None };
+        let object = Object {
+            key: found.location.clone(),
+            size: found.size,
+            epoch_ms: epoch.parse().ok()?,
+            written_ms: found.last_modified.timestamp_millis().max(time.parse().ok()?),
+        };
+        Some((format!("{algorithm}:{hex}").parse().ok()?, object))
+    }
+
+    fn below_root(&self, key: &Path) -> Vec<String> {
+        key.prefix_match(&self.root).into_iter().flatten().map(|part| part.as_ref().to_owned()).collect()
+    }
+}
+
+fn unavailable(error: object_store::Error) -> Error {
+    Error::Unavailable(error.to_string())
+}

@@ -1,0 +1,142 @@
+//! Uploading a file to the bucket.
+//!
+//! An upload is driven by a blocking thread, because it reads the file and the request signature hashes every part.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
+use object_store::path::Path;
+use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::{Bucket, unavailable};
+use crate::store::blobs::hash::{Hasher, damaged};
+use crate::store::blobs::limits::{PART_BYTES, PARTS_PER_UPLOAD, transfer_timeout};
+use crate::store::blobs::{Error, Store, Stored};
+
+/// How long it may take to abort a multipart upload. It fits into the time that a controller has to stop.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The parts of a file, which is verified as they are read.
+struct Parts<'a> {
+    bucket: &'a Bucket,
+    file: &'a File,
+    blob: &'a Stored,
+    at: u64,
+    hasher: Hasher,
+}
+
+// === impl Store ===
+
+impl Store {
+    /// Stores a file under a new key, unless it differs from `blob`.
+    pub(in crate::store::blobs) async fn upload(
+        &self,
+        bucket: &Bucket,
+        blob: &Stored,
+        file: Arc<File>,
+    ) -> Result<(), Error> {
+        let slot = Arc::clone(&bucket.uploads).acquire_owned().await.map_err(|_| stopped())?;
+        let name = format!("{}_{}_{:016x}", self.peers.epoch_ms(), self.clock.unix_ms(), self.entropy.u64());
+        let key = bucket.directory(&blob.digest).join(name);
+        let cancelled = self.shutdown.token().child_token();
+        let _cancel_when_dropped = cancelled.clone().drop_guard();
+        let (bucket, blob, runtime) = (bucket.clone(), blob.clone(), tokio::runtime::Handle::current());
+        let upload = move || {
+            let _slot = slot;
+            runtime.block_on(Box::pin(bucket.write(&key, &file, &blob, &cancelled)))?;
+            bucket.remember(&blob.digest, Some(key));
+            Ok(())
+        };
+        tokio::task::spawn_blocking(upload).await.map_err(|_| stopped())?
+    }
+}
+
+// === impl Bucket ===
+
+impl Bucket {
+    async fn write(
+        &self,
+        key: &Path,
+        file: &File,
+        blob: &Stored,
+        cancelled: &CancellationToken,
+    ) -> Result<(), Error> {
+        let mut parts =
+            Parts { bucket: self, file, blob, at: 0, hasher: Hasher::new(blob.digest.algorithm()) };
+        let mut multipart = None;
+        let write = async {
+            if blob.size <= PART_BYTES {
+                let (_memory, content) = parts.next().await?;
+                return self.client.put(key, content).await.map(drop).map_err(unavailable);
+            }
+            let upload = multipart.insert(self.client.put_multipart(key).await.map_err(unavailable)?);
+            parts.send(upload.as_mut()).await
+        };
+        let written = match cancelled.run_until_cancelled(timeout(transfer_timeout(blob.size), write)).await {
+            Some(Ok(written)) => written,
+            Some(Err(_)) => Err(Error::Unavailable("the upload to the bucket timed out".into())),
+            None => Err(stopped()),
+        };
+        if let Some(mut upload) = multipart.filter(|_| written.is_err()) {
+            // The bucket's lifecycle rule removes what cannot be aborted.
+            let _ = timeout(ABORT_TIMEOUT, upload.abort()).await;
+        }
+        written
+    }
+}
+
+// === impl Parts ===
+
+impl Parts<'_> {
+    async fn send(&mut self, upload: &mut dyn MultipartUpload) -> Result<(), Error> {
+        let mut sending = FuturesUnordered::new();
+        while self.at < self.blob.size || !sending.is_empty() {
+            // It never waits for memory while it holds some, so uploads cannot block each other.
+            let memory = match sending.len() {
+                _ if self.at == self.blob.size => None,
+                0 => Some(self.memory().await?),
+                PARTS_PER_UPLOAD.. => None,
+                _ => Arc::clone(&self.bucket.parts).try_acquire_owned().ok(),
+            };
+            if let Some(memory) = memory {
+                let part = upload.put_part(self.read()?);
+                sending.push(async move { part.await.map(|()| drop(memory)) });
+            } else {
+                sending.try_next().await.map_err(unavailable)?;
+            }
+        }
+        upload.complete().await.map(drop).map_err(unavailable)
+    }
+
+    async fn next(&mut self) -> Result<(OwnedSemaphorePermit, PutPayload), Error> {
+        Ok((self.memory().await?, self.read()?))
+    }
+
+    async fn memory(&self) -> Result<OwnedSemaphorePermit, Error> {
+        Arc::clone(&self.bucket.parts).acquire_owned().await.map_err(|_| stopped())
+    }
+
+    /// Fails in place of the last part if the file is damaged.
+    fn read(&mut self) -> Result<PutPayload, Error> {
+        let length = PART_BYTES.min(self.blob.size - self.at);
+        let mut part = vec![0; length as usize];
+        self.file.read_exact_at(&mut part, self.at).map_err(Error::disk)?;
+        self.hasher.update(&part);
+        self.at += length;
+        if self.at == self.blob.size && self.hasher.clone().finish() != self.blob.digest {
+            return Err(Error::disk(damaged(&self.blob.digest)));
+        }
+        Ok(part.into())
+    }
+}
+
+fn stopped() -> Error {
+    Error::Unavailable("the upload to the bucket was cancelled".into())
+}

@@ -1,0 +1,388 @@
+//! The blobs on this controller's disk: `blobs/sha256/ab/abcd…`, and uploads in `blobs/uploads`.
+//!
+//! A file under its digest is complete and synced, and is never written again. Its modification time is that of its last
+//! commit. Commits and deletions take one lock, so a deletion always sees the time of the latest commit.
+//!
+//! Methods that are not `async` block unless they say otherwise.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use berth_model::core::digest::Digest;
+use berth_process::clock::Clock;
+use futures::StreamExt as _;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::hash::digest_of;
+use super::limits::{CHUNK_BYTES, SCRUB_BYTES_PER_SECOND, VERIFIED_FOR, VERIFY_TURN};
+use super::metrics::{Metrics, signed};
+use super::{blocking, file};
+use crate::budget::Space;
+
+const ROOT: &str = "blobs";
+const UPLOADS: &str = "uploads";
+const ALGORITHMS: [&str; 2] = ["sha256", "sha512"];
+/// Its modification time is when the last complete scrub began.
+const SCRUBBED: &str = "scrubbed";
+
+pub(super) struct Disk {
+    data_dir: PathBuf,
+    max_bytes: Option<u64>,
+    clock: Clock,
+    metrics: Metrics,
+    next_draft: AtomicU64,
+    /// Held while a name or a modification time changes. Only blocking threads take it.
+    changing: Mutex<()>,
+    /// What the directory is known to contain. Never held during I/O.
+    index: Mutex<BTreeMap<Digest, Entry>>,
+    /// Deleted as damaged, and not replaced yet.
+    damaged: Mutex<BTreeSet<Digest>>,
+    /// Notified when a blob is found to be damaged or gone.
+    pub(super) lost: Notify,
+}
+
+/// An open blob.
+#[derive(Clone)]
+pub(super) struct Opened {
+    pub(super) file: Arc<File>,
+    pub(super) size: u64,
+    pub(super) trust: Trust,
+    stamp: Stamp,
+}
+
+/// What is known about the content of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// It matched its digest recently.
+    Verified,
+    Unknown,
+    /// Something else has changed the file since it was verified.
+    Suspect,
+}
+
+/// How fast a verification reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Speed {
+    Full,
+    Background,
+}
+
+#[derive(Default)]
+struct Entry {
+    size: u64,
+    verified: Option<(Stamp, Instant)>,
+    /// When a read last began to verify it.
+    claimed: Option<Instant>,
+}
+
+/// Differs once a file is replaced or written: its inode and the time of its last change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp(u64, i64, i64);
+
+// === impl Disk ===
+
+impl Disk {
+    /// Deletes the uploads of the previous run. Creates nothing, and [`Self::scan`] fills the index.
+    pub(super) fn open(data_dir: &Path, max_bytes: Option<u64>, clock: Clock, metrics: Metrics) -> Self {
+        if let Err(error) = if_found(fs::remove_dir_all(data_dir.join(ROOT).join(UPLOADS))) {
+            warn!(%error, "cannot delete unfinished uploads");
+        }
+        Self {
+            data_dir: data_dir.to_owned(),
+            max_bytes,
+            clock,
+            metrics,
+            next_draft: AtomicU64::new(0),
+            changing: Mutex::new(()),
+            index: Mutex::default(),
+            damaged: Mutex::default(),
+            lost: Notify::new(),
+        }
+    }
+
+    /// Does not block.
+    pub(super) fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Does not block.
+    pub(super) fn contains(&self, digest: &Digest) -> bool {
+        self.index.lock().contains_key(digest)
+    }
+
+    /// Does not block.
+    pub(super) fn is_empty(&self) -> bool {
+        self.index.lock().is_empty()
+    }
+
+    /// Does not block.
+    pub(super) fn path(&self, digest: &Digest) -> PathBuf {
+        let (algorithm, hex) = digest.as_str().split_once(':').expect("a digest has a colon");
+        self.data_dir.join(ROOT).join(algorithm).join(&hex[..2]).join(hex)
+    }
+
+    /// Fails with `StorageFull` unless so many more bytes fit into the budget.
+    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let used = (self.metrics.bytes.get() + self.metrics.upload_bytes.get()).unsigned_abs();
+        let is_within_limit = self.max_bytes.is_none_or(|most| used.saturating_add(bytes) <= most);
+        if is_within_limit && Space::of(&self.data_dir)?.has_room_for_blobs(bytes) {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
+        }
+    }
+
+    /// A new, empty file for an upload.
+    pub(super) fn stage(&self) -> io::Result<(PathBuf, File)> {
+        let uploads = self.data_dir.join(ROOT).join(UPLOADS);
+        fs::create_dir_all(&uploads)?;
+        self.check_room(0)?;
+        let path = uploads.join(self.next_draft.fetch_add(1, Ordering::Relaxed).to_string());
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        Ok((path, file))
+    }
+
+    /// Moves a synced file into place, durably. It replaces an earlier copy, which may be damaged.
+    pub(super) fn install(&self, from: &Path, file: &File, digest: &Digest) -> io::Result<()> {
+        let path = self.path(digest);
+        let directory = path.parent().expect("the path has directories");
+        // The blocks of the earlier copy are freed when this is closed, outside the lock.
+        let _replaced = File::open(&path);
+        {
+            let _changing = self.changing.lock();
+            if !directory.exists() {
+                fs::create_dir_all(directory)?;
+                let mut above = directory.ancestors().skip(1).take(3);
+                above.try_for_each(|above| File::open(above)?.sync_all())?;
+            }
+            self.set_modified(file, self.clock.unix_ms())?;
+            fs::rename(from, &path)?;
+            let metadata = file.metadata()?;
+            self.record(digest, Some(&metadata));
+            self.set_verified(digest, Stamp::of(&metadata));
+        }
+        File::open(directory)?.sync_all()?;
+        if self.damaged.lock().remove(digest) {
+            self.metrics.repaired.inc();
+            info!(%digest, "repaired a damaged blob");
+        }
+        Ok(())
+    }
+
+    /// Commits a verified blob again, which restarts its grace period. False if it was deleted or replaced meanwhile.
+    pub(super) fn refresh(&self, digest: &Digest, opened: &Opened) -> io::Result<bool> {
+        let path = self.path(digest);
+        {
+            let _changing = self.changing.lock();
+            if if_found(fs::metadata(&path))?.is_none_or(|now| now.ino() != opened.stamp.0) {
+                return Ok(false);
+            }
+            self.set_modified(&opened.file, self.clock.unix_ms())?;
+            self.set_verified(digest, Stamp::of(&opened.file.metadata()?));
+        }
+        opened.file.sync_all()?;
+        // The commit that installed it may not have synced the directory yet.
+        File::open(path.parent().expect("the path has directories"))?.sync_all().map(|()| true)
+    }
+
+    /// Deletes a blob if `is_due` holds for the time of its last commit.
+    pub(super) fn remove_if(&self, digest: &Digest, is_due: impl FnOnce(i64) -> bool) -> io::Result<bool> {
+        self.remove(digest, |metadata| is_due(modified_ms(metadata)))
+    }
+
+    /// Brings the index up to date, and returns every blob with its size.
+    pub(super) fn scan(&self) -> io::Result<BTreeMap<Digest, u64>> {
+        let mut digests: BTreeSet<Digest> = self.index.lock().keys().cloned().collect();
+        for algorithm in ALGORITHMS {
+            for directory in entries(&self.data_dir.join(ROOT).join(algorithm))? {
+                let names = entries(&directory)?;
+                let names = names.iter().filter_map(|path| path.file_name()?.to_str());
+                digests.extend(names.filter_map(|hex| format!("{algorithm}:{hex}").parse::<Digest>().ok()));
+            }
+        }
+        let mut blobs = BTreeMap::new();
+        for digest in digests {
+            if let Some(size) = self.size(&digest)? {
+                blobs.insert(digest, size);
+            }
+        }
+        Ok(blobs)
+    }
+
+    /// The size of a blob's file.
+    pub(super) fn size(&self, digest: &Digest) -> io::Result<Option<u64>> {
+        let _changing = self.changing.lock();
+        let metadata = if_found(fs::metadata(self.path(digest)))?;
+        self.record(digest, metadata.as_ref());
+        Ok(metadata.map(|metadata| metadata.len()))
+    }
+
+    pub(super) async fn open_blob(self: &Arc<Self>, digest: &Digest) -> io::Result<Option<Opened>> {
+        let (disk, digest) = (Arc::clone(self), digest.clone());
+        blocking(move || {
+            let _changing = disk.changing.lock();
+            let Some(file) = if_found(File::open(disk.path(&digest)))? else {
+                disk.record(&digest, None);
+                return Ok(None);
+            };
+            let metadata = file.metadata()?;
+            disk.record(&digest, Some(&metadata));
+            let stamp = Stamp::of(&metadata);
+            let trust = match disk.index.lock().get(&digest).and_then(|entry| entry.verified) {
+                Some((verified, _)) if verified != stamp => Trust::Suspect,
+                Some((_, at)) if at.elapsed() < VERIFIED_FOR => Trust::Verified,
+                _ => Trust::Unknown,
+            };
+            Ok(Some(Opened { file: Arc::new(file), size: metadata.len(), trust, stamp }))
+        })
+        .await
+    }
+
+    /// Whether the caller should verify a blob while it serves it. Does not block.
+    pub(super) fn claim_verification(&self, digest: &Digest) -> bool {
+        let mut index = self.index.lock();
+        let is_free = |entry: &&mut Entry| entry.claimed.is_none_or(|at| at.elapsed() >= VERIFY_TURN);
+        index.get_mut(digest).filter(is_free).map(|entry| entry.claimed = Some(Instant::now())).is_some()
+    }
+
+    /// Records that an open blob matched its digest. Does not block.
+    pub(super) fn confirm(&self, digest: &Digest, opened: &Opened) {
+        self.set_verified(digest, opened.stamp);
+    }
+
+    /// Whether a blob was verified at or after `since`. Does not block.
+    pub(super) fn is_verified_since(&self, digest: &Digest, since: Instant) -> bool {
+        self.index.lock().get(digest).and_then(|entry| entry.verified).is_some_and(|(_, at)| at >= since)
+    }
+
+    /// Hashes a blob, and deletes it if it is damaged or unreadable twice in a row. Returns whether it is intact.
+    pub(super) async fn verify(
+        self: &Arc<Self>,
+        digest: &Digest,
+        opened: &Opened,
+        speed: Speed,
+    ) -> io::Result<bool> {
+        for _ in 0..2 {
+            let mut content = file::stream(Arc::clone(&opened.file), 0..opened.size);
+            if speed == Speed::Background {
+                let pause = Duration::from_micros(CHUNK_BYTES as u64 * 1_000_000 / SCRUB_BYTES_PER_SECOND);
+                content = tokio_stream::StreamExt::throttle(content, pause).boxed();
+            }
+            match digest_of(content, digest.algorithm()).await {
+                Ok(actual) if actual == *digest => {
+                    self.confirm(digest, opened);
+                    return Ok(true);
+                }
+                Err(error) if !is_damage(&error) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        let (disk, digest, inode) = (Arc::clone(self), digest.clone(), opened.stamp.0);
+        blocking(move || {
+            let remove = |now: &Metadata| {
+                // Under the lock, so that the commit which repairs it finds it here.
+                let is_same = now.ino() == inode;
+                if is_same {
+                    disk.damaged.lock().insert(digest.clone());
+                }
+                is_same
+            };
+            if disk.remove(&digest, remove)? {
+                disk.metrics.damaged.inc();
+                warn!(%digest, "deleted a damaged blob; it is copied from another controller if one has it");
+                disk.lost.notify_one();
+            }
+            Ok(false)
+        })
+        .await
+    }
+
+    /// When the last complete scrub began.
+    pub(super) fn scrubbed_ms(&self) -> Option<i64> {
+        fs::metadata(self.data_dir.join(ROOT).join(SCRUBBED)).ok().as_ref().map(modified_ms)
+    }
+
+    pub(super) fn set_scrubbed(&self, unix_ms: i64) -> io::Result<()> {
+        self.set_modified(&File::create(self.data_dir.join(ROOT).join(SCRUBBED))?, unix_ms)
+    }
+
+    fn remove(&self, digest: &Digest, is_due: impl FnOnce(&Metadata) -> bool) -> io::Result<bool> {
+        let path = self.path(digest);
+        // Its blocks are freed when this is closed, outside the lock.
+        let _removed = File::open(&path);
+        let _changing = self.changing.lock();
+        if !if_found(fs::metadata(&path))?.as_ref().is_some_and(is_due) {
+            return Ok(false);
+        }
+        fs::remove_file(&path)?;
+        if let Some(entry) = self.index.lock().remove(digest) {
+            self.metrics.bytes.dec_by(signed(entry.size));
+        }
+        Ok(true)
+    }
+
+    fn set_modified(&self, file: &File, unix_ms: i64) -> io::Result<()> {
+        file.set_modified(UNIX_EPOCH + Duration::from_millis(u64::try_from(unix_ms).unwrap_or(0)))
+    }
+
+    /// Updates the index with what was found under the lock.
+    fn record(&self, digest: &Digest, found: Option<&Metadata>) {
+        let mut index = self.index.lock();
+        if let Some(metadata) = found {
+            let before =
+                std::mem::replace(&mut index.entry(digest.clone()).or_default().size, metadata.len());
+            self.metrics.bytes.inc_by(signed(metadata.len()) - signed(before));
+        } else if let Some(entry) = index.remove(digest) {
+            self.metrics.bytes.dec_by(signed(entry.size));
+            self.lost.notify_one();
+        }
+    }
+
+    fn set_verified(&self, digest: &Digest, stamp: Stamp) {
+        if let Some(entry) = self.index.lock().get_mut(digest) {
+            entry.verified = Some((stamp, Instant::now()));
+        }
+    }
+}
+
+// === impl Stamp ===
+
+impl Stamp {
+    fn of(metadata: &Metadata) -> Self {
+        Self(metadata.ino(), metadata.ctime(), metadata.ctime_nsec())
+    }
+}
+
+fn modified_ms(metadata: &Metadata) -> i64 {
+    metadata.mtime().saturating_mul(1_000).saturating_add(metadata.mtime_nsec() / 1_000_000)
+}
+
+/// Whether a read failed because of the file, and not because of this process.
+fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::UnexpectedEof
+        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+}
+
+/// The entries of a directory; none if it is missing or is a file.
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = if_found(fs::read_dir(directory))?;
+    entries.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
+}
+
+fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,49 @@
+//! A range of a file as a stream, with two reused buffers.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::IoSliceMut;
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use rustix::io::{ReadWriteFlags, preadv2};
+
+use super::limits::CHUNK_BYTES;
+use super::{ByteStream, blocking};
+
+/// The consumer may still hold one chunk when it asks for the next.
+const BUFFERS: usize = 2;
+
+/// Fails if the file ends before the range does.
+pub(super) fn stream(file: Arc<File>, range: Range<u64>) -> ByteStream {
+    Box::pin(async_stream::try_stream! {
+        let (mut at, mut lent) = (range.start, VecDeque::<Bytes>::new());
+        while at < range.end {
+            let length = usize::try_from(range.end - at).map_or(CHUNK_BYTES, |rest| rest.min(CHUNK_BYTES));
+            let returned = if lent.len() < BUFFERS { None } else { lent.pop_front() };
+            let returned = returned.and_then(|chunk| chunk.try_into_mut().ok());
+            let mut buffer = returned.unwrap_or_else(|| BytesMut::zeroed(length));
+            buffer.resize(length, 0);
+            let cached = read_cached(&file, &mut buffer, at);
+            if cached < length {
+                let file = Arc::clone(&file);
+                let rest = move || file.read_exact_at(&mut buffer[cached..], at + cached as u64).map(|()| buffer);
+                buffer = blocking(rest).await?;
+            } else if at > range.start {
+                // A fast client never makes this stream wait, and Raft's tasks need their turn.
+                tokio::task::yield_now().await;
+            }
+            at += length as u64;
+            let chunk = buffer.freeze();
+            lent.push_back(chunk.clone());
+            yield chunk;
+        }
+    })
+}
+
+/// Reads what is in the page cache, which does not block and saves the trip to another thread.
+fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> usize {
+    preadv2(file, &mut [IoSliceMut::new(buffer)], at, ReadWriteFlags::NOWAIT).unwrap_or(0)
+}

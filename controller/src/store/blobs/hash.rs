@@ -1,0 +1,95 @@
+//! Digests of content that arrives in pieces.
+
+use std::io;
+
+use berth_model::core::digest::{Algorithm, Digest};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use ring::digest::{Context, SHA256, SHA512};
+
+use super::{ByteStream, blocking};
+
+/// Chunks that are hashed in one job, if they are ready.
+const READY_CHUNKS: usize = 8;
+
+#[derive(Clone)]
+pub(super) struct Hasher {
+    algorithm: Algorithm,
+    context: Box<Context>,
+}
+
+/// Passes on `content`, and ends with an error of kind `InvalidData` in place of the last chunk unless it has `digest`.
+pub(crate) fn verified(content: ByteStream, digest: Digest) -> ByteStream {
+    verified_and(content, digest, |_| std::future::ready(()))
+}
+
+/// The same. `report` is told whether the digest matched, before the last chunk or the error is passed on.
+pub(super) fn verified_and<F: Future<Output = ()> + Send + 'static>(
+    content: ByteStream,
+    digest: Digest,
+    report: impl FnOnce(bool) -> F + Send + 'static,
+) -> ByteStream {
+    Box::pin(async_stream::try_stream! {
+        let (mut content, mut hasher) = (content.ready_chunks(READY_CHUNKS), Hasher::new(digest.algorithm()));
+        let mut withheld = None;
+        while let Some(chunks) = content.next().await {
+            let chunks = chunks.into_iter().collect::<io::Result<Vec<Bytes>>>()?;
+            hasher = hasher.fed(chunks.clone()).await?;
+            for chunk in chunks.into_iter().filter(|chunk| !chunk.is_empty()) {
+                if let Some(earlier) = withheld.replace(chunk) {
+                    yield earlier;
+                }
+            }
+        }
+        let is_intact = hasher.finish() == digest;
+        report(is_intact).await;
+        if !is_intact {
+            Err(damaged(&digest))?;
+        }
+        if let Some(last) = withheld {
+            yield last;
+        }
+    })
+}
+
+/// The digest of all of `content`.
+pub(super) async fn digest_of(mut content: ByteStream, algorithm: Algorithm) -> io::Result<Digest> {
+    let mut hasher = Hasher::new(algorithm);
+    while let Some(chunk) = content.next().await {
+        hasher = hasher.fed(vec![chunk?]).await?;
+    }
+    Ok(hasher.finish())
+}
+
+pub(super) fn damaged(digest: &Digest) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the stored content of {digest} is damaged"))
+}
+
+// === impl Hasher ===
+
+impl Hasher {
+    pub(super) fn new(algorithm: Algorithm) -> Self {
+        let context = Context::new(match algorithm {
+            Algorithm::Sha256 => &SHA256,
+            Algorithm::Sha512 => &SHA512,
+        });
+        Self { algorithm, context: Box::new(context) }
+    }
+
+    /// Takes CPU time: not for the runtime's threads.
+    pub(super) fn update(&mut self, bytes: &[u8]) {
+        self.context.update(bytes);
+    }
+
+    pub(super) fn finish(self) -> Digest {
+        Digest::new(self.algorithm, self.context.finish().as_ref())
+    }
+
+    async fn fed(mut self, chunks: Vec<Bytes>) -> io::Result<Self> {
+        blocking(move || {
+            chunks.iter().for_each(|chunk| self.update(chunk));
+            Ok(self)
+        })
+        .await
+    }
+}

@@ -1,0 +1,54 @@
+//! What `/metrics` says about blobs.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// Clones share their values.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Metrics {
+    pub(super) bytes: Gauge,
+    pub(super) upload_bytes: Gauge,
+    pub(super) bucket_bytes: Gauge,
+    pub(super) missing: Gauge,
+    pub(super) damaged: Counter,
+    pub(super) repaired: Counter,
+    pub(super) swept: Counter,
+}
+
+// === impl Metrics ===
+
+impl Metrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let gauges = [
+            ("berth_blob_bytes", "Disk space used by blobs on this controller", &self.bytes),
+            ("berth_blob_upload_bytes", "Disk space used by uploads in progress", &self.upload_bytes),
+            (
+                "berth_blob_bucket_bytes",
+                "Size of the blobs in the S3-compatible store at the last sweep; only on the leader",
+                &self.bucket_bytes,
+            ),
+            (
+                "berth_blobs_missing",
+                "Referenced blobs that this controller's disk, or the S3-compatible store, does not have",
+                &self.missing,
+            ),
+        ];
+        for (name, help, gauge) in gauges {
+            registry.register(name, help, gauge.clone());
+        }
+        let counters = [
+            ("berth_blobs_damaged", "Blobs that did not match their digest", &self.damaged),
+            ("berth_blobs_repaired", "Damaged blobs that were replaced by an intact copy", &self.repaired),
+            ("berth_blobs_swept", "Unreferenced blobs that were deleted", &self.swept),
+        ];
+        for (name, help, counter) in counters {
+            registry.register(name, help, counter.clone());
+        }
+    }
+}
+
+/// A size or a count as the value of a gauge.
+pub(super) fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,265 @@
+//! Calls to the blob stores of other controllers.
+//!
+//! Short calls to a controller share one connection. Each transfer has its own, because a few slow readers would fill the flow
+//! control window of a shared one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::digest::Digest;
+use berth_process::token::Signer;
+use berth_proto::blob::v1 as pb;
+use berth_proto::blob::v1::blob_peers_client::BlobPeersClient;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use super::limits::{BODY_STALL, CHUNK_BYTES, PEER_TIMEOUT, READ_STALL, TURN_TIMEOUT, transfer_timeout};
+use super::wire::{from_outcome, stored, to_blob};
+use super::{ByteStream, Error, Stored, UploadId};
+use crate::raft::Consensus;
+
+type Client = BlobPeersClient<InterceptedService<Channel, Signer>>;
+
+pub(super) struct Peers {
+    /// None in unit tests, where this controller is the only one.
+    consensus: Option<Consensus>,
+    /// By address.
+    clients: Mutex<BTreeMap<String, Client>>,
+}
+
+/// The controllers at one moment.
+pub(super) struct Group {
+    pub(super) others: Vec<Peer>,
+    is_voter: bool,
+}
+
+/// Another controller.
+pub(super) struct Peer {
+    pub(super) id: u64,
+    pub(super) is_voter: bool,
+    address: String,
+    client: Client,
+    consensus: Consensus,
+}
+
+/// The same content in chunks that fit into a message.
+pub(super) fn in_chunks(mut content: ByteStream) -> ByteStream {
+    Box::pin(async_stream::try_stream! {
+        while let Some(chunk) = content.next().await {
+            let mut chunk = chunk?;
+            while !chunk.is_empty() {
+                yield chunk.split_to(chunk.len().min(CHUNK_BYTES));
+            }
+        }
+    })
+}
+
+// === impl Peers ===
+
+impl Peers {
+    pub(super) fn new(consensus: Option<Consensus>) -> Self {
+        Self { consensus, clients: Mutex::default() }
+    }
+
+    pub(super) fn own_id(&self) -> u64 {
+        self.consensus.as_ref().map_or(0, |consensus| consensus.id().get())
+    }
+
+    pub(super) fn epoch_ms(&self) -> i64 {
+        self.consensus.as_ref().map_or(0, |consensus| super::epoch_ms(&consensus.view()))
+    }
+
+    pub(super) fn group(&self) -> Group {
+        let Some(consensus) = &self.consensus else { return Group { others: Vec::new(), is_voter: true } };
+        let (own, others): (Vec<_>, Vec<_>) =
+            consensus.members().into_iter().partition(|member| member.id == consensus.id());
+        let mut clients = self.clients.lock();
+        clients.retain(|address, _| others.iter().any(|member| member.address == *address));
+        let others = others.into_iter().map(|member| {
+            let connect = || Client::new(consensus.channel_apart(&member.address));
+            let client = clients.entry(member.address.clone()).or_insert_with(connect).clone();
+            let consensus = consensus.clone();
+            Peer { id: member.id.get(), is_voter: member.voter, address: member.address, client, consensus }
+        });
+        Group { others: others.collect(), is_voter: own.iter().any(|own| own.voter) }
+    }
+
+    /// The controller that stages an upload; none if this one does.
+    pub(super) fn staging(&self, id: UploadId) -> Result<Option<Peer>, Error> {
+        if id.controller == self.own_id() {
+            return Ok(None);
+        }
+        let peer = self.group().others.into_iter().find(|peer| peer.id == id.controller);
+        peer.map(Some).ok_or(Error::UnknownUpload)
+    }
+}
+
+// === impl Group ===
+
+impl Group {
+    pub(super) fn other_voters(&self) -> usize {
+        self.others.iter().filter(|peer| peer.is_voter).count()
+    }
+
+    /// How many other voters form a majority together with this controller.
+    pub(super) fn others_needed(&self) -> usize {
+        let own = usize::from(self.is_voter);
+        (self.other_voters() + own) / 2 + 1 - own
+    }
+}
+
+// === impl Peer ===
+
+impl Peer {
+    /// Which of these blobs it has. A version without the service has none.
+    pub(super) async fn has(&self, blobs: &[Stored]) -> Result<Vec<bool>, Error> {
+        let mut client = self.client.clone();
+        let call = client.has_blobs(pb::HasBlobsRequest { blobs: blobs.iter().map(to_blob).collect() });
+        let call = async {
+            match call.await {
+                // Such a version rejects unknown paths as forbidden to peers.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+                    Ok(Response::new(pb::HasBlobsResponse { present: vec![false; blobs.len()] }))
+                }
+                response => response,
+            }
+        };
+        Ok(self.within(PEER_TIMEOUT, call).await?.present)
+    }
+
+    pub(super) async fn read(&self, blob: &Stored, range: Range<u64>) -> Result<ByteStream, Error> {
+        let is_short = range.end - range.start <= CHUNK_BYTES as u64;
+        let mut client = if is_short { self.client.clone() } else { self.connect() };
+        let request = pb::ReadBlobRequest { blob: Some(to_blob(blob)), start: range.start, end: range.end };
+        let mut chunks = match timeout(READ_STALL, client.read_blob(request)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) if status.code() == Code::NotFound => {
+                return Err(Error::Missing(blob.digest.clone()));
+            }
+            Ok(Err(status)) => return Err(self.unavailable(status.message())),
+            Err(_) => return Err(self.unavailable("timed out")),
+        };
+        Ok(Box::pin(async_stream::try_stream! {
+            let _connection = client;
+            while let Some(chunk) = timeout(READ_STALL, chunks.message()).await?.map_err(read_error)? {
+                yield Bytes::from(chunk.data);
+            }
+        }))
+    }
+
+    pub(super) async fn replicate(&self, blob: &Stored, source_id: u64) -> Result<(), Error> {
+        let request =
+            pb::ReplicateBlobRequest { blob: Some(to_blob(blob)), controller_id: self.id, source_id };
+        let mut client = self.client.clone();
+        from_outcome(self.within(transfer_timeout(blob.size), client.replicate_blob(request)).await?)
+            .map(drop)
+    }
+
+    pub(super) async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
+        let mut client = self.client.clone();
+        Ok(from_outcome(self.within(PEER_TIMEOUT, client.describe_upload(upload(owner, id))).await?)?.size)
+    }
+
+    pub(super) async fn append(
+        &self,
+        owner: &str,
+        id: UploadId,
+        at: Option<u64>,
+        body: ByteStream,
+    ) -> Result<u64, Error> {
+        let (progress, broken) = (Arc::new(Notify::new()), Arc::new(Mutex::new(None)));
+        let first = pb::UploadRequest { offset: at, ..upload(owner, id) };
+        let messages = append_messages(first, body, Arc::clone(&progress), Arc::clone(&broken));
+        let mut client = self.connect();
+        let stalled =
+            async { while timeout(TURN_TIMEOUT + BODY_STALL, progress.notified()).await.is_ok() {} };
+        let response = tokio::select! {
+            // Not cancel-safe: the other controller then sees a body that broke off.
+            response = client.append_to_upload(messages) => response,
+            // Cancel-safe: it only measures time.
+            () = stalled => return Err(self.unavailable("timed out")),
+        };
+        let outcome = response.map_err(|status| self.unavailable(status.message()))?.into_inner();
+        match from_outcome(outcome) {
+            Err(Error::Body(remote)) => Err(Error::Body(broken.lock().take().unwrap_or(remote))),
+            outcome => Ok(outcome?.size),
+        }
+    }
+
+    pub(super) async fn commit(
+        &self,
+        owner: &str,
+        id: UploadId,
+        expected: Option<&Digest>,
+    ) -> Result<Stored, Error> {
+        let time = TURN_TIMEOUT + 2 * transfer_timeout(self.offset(owner, id).await?);
+        let request = pb::UploadRequest { digest: expected.map(Digest::to_string), ..upload(owner, id) };
+        let mut client = self.client.clone();
+        stored(&from_outcome(self.within(time, client.commit_upload(request)).await?)?)
+    }
+
+    pub(super) async fn abort(&self, owner: &str, id: UploadId) -> Result<(), Error> {
+        let mut client = self.client.clone();
+        from_outcome(self.within(PEER_TIMEOUT, client.abort_upload(upload(owner, id))).await?).map(drop)
+    }
+
+    fn connect(&self) -> Client {
+        Client::new(self.consensus.channel_apart(&self.address))
+    }
+
+    async fn within<T>(
+        &self,
+        time: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Error> {
+        let response = timeout(time, call).await.map_err(|_| self.unavailable("timed out"))?;
+        response.map(Response::into_inner).map_err(|status| self.unavailable(status.message()))
+    }
+
+    fn unavailable(&self, reason: &str) -> Error {
+        Error::Unavailable(format!("controller {}: {reason}", self.address))
+    }
+}
+
+fn upload(owner: &str, id: UploadId) -> pb::UploadRequest {
+    pb::UploadRequest { owner: owner.to_owned(), upload_id: id.to_string(), offset: None, digest: None }
+}
+
+/// Notifies `progress` of every chunk, and leaves the error of a body that broke off in `broken`.
+fn append_messages(
+    first: pb::UploadRequest,
+    body: ByteStream,
+    progress: Arc<Notify>,
+    broken: Arc<Mutex<Option<io::Error>>>,
+) -> impl Stream<Item = pb::AppendRequest> + Send + 'static {
+    async_stream::stream! {
+        yield pb::AppendRequest { upload: Some(first), ..Default::default() };
+        let mut body = in_chunks(body);
+        while let Some(chunk) = body.next().await {
+            progress.notify_one();
+            match chunk {
+                Ok(chunk) => yield pb::AppendRequest { data: chunk.to_vec(), ..Default::default() },
+                Err(error) => {
+                    *broken.lock() = Some(error);
+                    return;
+                }
+            }
+        }
+        yield pb::AppendRequest { is_last: true, ..Default::default() };
+    }
+}
+
+fn read_error(status: Status) -> io::Error {
+    let kind =
+        if status.code() == Code::DataLoss { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+    io::Error::new(kind, status)
+}

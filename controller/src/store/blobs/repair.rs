@@ -1,0 +1,253 @@
+//! Background work that keeps blobs where they belong: copying what this disk lacks, moving blobs from the disk to a bucket
+//! that was configured later, and verifying what the disk has.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::blob::view::referenced;
+use berth_model::core::digest::Digest;
+use berth_model::state::View;
+use berth_process::backoff::Backoff;
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::bucket::Bucket;
+use super::disk::{Disk, Speed};
+use super::limits::{BLOBS_PER_CALL, COPIES};
+use super::metrics::signed;
+use super::{Error, Store, Stored, blocking};
+use crate::raft::Consensus;
+
+/// The least time between two comparisons of the state with the disk. Commits do not wait for it.
+const PAUSE: Duration = Duration::from_secs(1);
+/// With many blobs the pause is so many times as long as the comparison took.
+const PAUSE_FACTOR: u32 = 100;
+/// The longest time until a copy that failed is tried again.
+const RETRY_CAP: Duration = Duration::from_secs(30);
+/// How often the scrub looks whether it is due.
+const SCRUB_POLL: Duration = Duration::from_secs(600);
+
+/// What was last logged, so that a lasting condition is logged once.
+#[derive(Default)]
+struct Reported {
+    lost: usize,
+    is_full: bool,
+    cannot_move: bool,
+}
+
+/// Copies or moves blobs whenever the state or the disk has changed, until it is dropped.
+pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus) {
+    let scanned = Arc::clone(&disk);
+    if let Err(error) = blocking(move || scanned.scan()).await {
+        warn!(%error, "cannot list the blobs on the disk");
+    }
+    let (mut views, mut reported, mut moved) =
+        (consensus.feed().views(), Reported::default(), BTreeSet::new());
+    let mut backoff = Backoff::new(PAUSE, RETRY_CAP, store.entropy.clone());
+    loop {
+        let (began, view) = (Instant::now(), views.borrow_and_update().clone());
+        // With a bucket the work is what the disk has, and without one what it lacks.
+        let on_disk = store.bucket.is_some();
+        let mut work = referenced_blobs(view, &disk, on_disk).await;
+        let pause = PAUSE.max(began.elapsed() * PAUSE_FACTOR).min(RETRY_CAP);
+        let is_done = if let Some(bucket) = &store.bucket {
+            moved.retain(|digest| disk.contains(digest));
+            work.retain(|blob| !moved.contains(&blob.digest));
+            store.move_to_bucket(&disk, bucket, work, &mut moved, &mut reported).await
+        } else if work.is_empty() {
+            store.metrics.missing.set(0);
+            reported = Reported::default();
+            true
+        } else {
+            store.metrics.missing.set(signed(work.len()));
+            // A controller that replays the log sees blobs that were swept long ago.
+            match consensus.linearize().await {
+                Ok(view) => store.catch_up(referenced_blobs(view, &disk, false).await, &mut reported).await,
+                Err(_) => false,
+            }
+        };
+        if !is_done {
+            let _ = timeout(backoff.next_delay(), disk.lost.notified()).await;
+            continue;
+        }
+        backoff.reset();
+        sleep(pause).await;
+        tokio::select! {
+            // Cancel-safe: a change stays marked.
+            changed = views.changed() => if changed.is_err() { return },
+            // Cancel-safe: the next round looks at the disk either way.
+            () = disk.lost.notified() => {}
+        }
+    }
+}
+
+/// Verifies every blob on the disk once per interval, until it is dropped.
+pub(super) async fn scrub(store: Arc<Store>, disk: Arc<Disk>) {
+    let every = store.settings.scrub_every;
+    // In case the time cannot be written to the disk.
+    let mut scrubbed_ms = None;
+    loop {
+        sleep(every.min(SCRUB_POLL)).await;
+        if disk.is_empty() {
+            continue;
+        }
+        let (now_ms, read) = (store.clock.unix_ms(), Arc::clone(&disk));
+        let last_ms = blocking(move || Ok(read.scrubbed_ms())).await.ok().flatten().max(scrubbed_ms);
+        if last_ms.is_some_and(|last_ms| (0..signed(every.as_millis())).contains(&(now_ms - last_ms))) {
+            continue;
+        }
+        if let Err(error) = scrub_once(&disk, Instant::now().checked_sub(every / 2)).await {
+            warn!(%error, "cannot verify all blobs on the disk");
+        }
+        scrubbed_ms = Some(now_ms);
+        let written = Arc::clone(&disk);
+        let _ = blocking(move || written.set_scrubbed(now_ms)).await;
+    }
+}
+
+/// Skips the blobs that a commit or a read has verified since `since`.
+pub(super) async fn scrub_once(disk: &Arc<Disk>, since: Option<Instant>) -> std::io::Result<()> {
+    let (scanned, mut result) = (Arc::clone(disk), Ok(()));
+    for digest in blocking(move || scanned.scan()).await?.into_keys() {
+        if since.is_some_and(|since| disk.is_verified_since(&digest, since)) {
+            continue;
+        }
+        let verified = match disk.open_blob(&digest).await {
+            Ok(Some(opened)) => disk.verify(&digest, &opened, Speed::Background).await.map(drop),
+            other => other.map(drop),
+        };
+        result = result.and(verified);
+    }
+    result
+}
+
+/// The referenced blobs that the disk has, or those that it lacks. An empty blob is never read.
+async fn referenced_blobs(view: View, disk: &Arc<Disk>, on_disk: bool) -> Vec<Stored> {
+    if on_disk && disk.is_empty() {
+        return Vec::new();
+    }
+    let disk = Arc::clone(disk);
+    let compare = move || {
+        let blobs = referenced(&view).into_iter().map(|(digest, size)| Stored { digest, size });
+        Ok(blobs
+            .filter(|blob| {
+                if on_disk {
+                    disk.contains(&blob.digest)
+                } else {
+                    blob.size > 0 && !disk.contains(&blob.digest)
+                }
+            })
+            .collect())
+    };
+    blocking(compare).await.unwrap_or_default()
+}
+
+// === impl Store ===
+
+impl Store {
+    pub(super) async fn only_on(&self, controller_id: u64, view: View) -> usize {
+        let Some(disk) = self.disk.as_ref().filter(|_| self.bucket.is_none()) else { return 0 };
+        let is_own = controller_id == self.peers.own_id();
+        let (candidates, peers) = (referenced_blobs(view, disk, is_own).await, self.peers.group().others);
+        let (mut count, mut peers) = (0, Vec::from_iter(&peers));
+        for blobs in candidates.chunks(BLOBS_PER_CALL) {
+            let responses = join_all(peers.iter().map(|peer| peer.has(blobs))).await;
+            let responded = peers.into_iter().zip(responses);
+            let present: Vec<_> = responded.filter_map(|(peer, has)| Some((peer, has.ok()?))).collect();
+            let is_only_there = |index: &usize| {
+                let holders = present.iter().filter(|(_, has)| has.get(*index) == Some(&true));
+                holders.map(|(peer, _)| peer.id).eq((!is_own).then_some(controller_id))
+            };
+            count += (0..blobs.len()).filter(is_only_there).count();
+            peers = present.into_iter().map(|(peer, _)| peer).collect();
+        }
+        count
+    }
+
+    /// Copies these blobs from the controllers that have them. Returns whether all are here now.
+    async fn catch_up(self: &Arc<Self>, missing: Vec<Stored>, reported: &mut Reported) -> bool {
+        let (peers, mut left) = (self.peers.group().others, missing.len());
+        let (mut lost, mut is_full) = (Vec::new(), false);
+        for blobs in missing.chunks(BLOBS_PER_CALL) {
+            let responses = join_all(peers.iter().map(|peer| peer.has(blobs))).await;
+            let present: Vec<_> = responses.iter().flatten().collect();
+            let mut available = Vec::new();
+            for (index, blob) in blobs.iter().enumerate() {
+                if present.iter().any(|present| present.get(index) == Some(&true)) {
+                    available.push(blob.clone());
+                } else if present.len() == peers.len() {
+                    lost.push(&blob.digest);
+                }
+            }
+            let store = Arc::clone(self);
+            let copy = move |blob: Stored| {
+                let store = Arc::clone(&store);
+                Box::pin(async move { store.copy_here(&blob, None).await })
+            };
+            let mut copies = stream::iter(available).map(copy).buffer_unordered(COPIES);
+            while let Some(copied) = copies.next().await {
+                match copied {
+                    Ok(()) => left -= 1,
+                    Err(Error::Full) => is_full = true,
+                    Err(error) => debug!(%error, "cannot copy a blob"),
+                }
+                self.metrics.missing.set(signed(left));
+            }
+        }
+        if let Some(example) = lost.first().filter(|_| lost.len() > reported.lost) {
+            warn!(blobs = lost.len(), %example, "no controller has some blobs; push their images again");
+        }
+        if is_full && !reported.is_full {
+            warn!(blobs = left, "the blob store is full; this controller cannot copy all blobs");
+        }
+        (reported.lost, reported.is_full) = (reported.lost.max(lost.len()), is_full);
+        self.metrics.missing.set(signed(left));
+        left == 0
+    }
+
+    /// Uploads these blobs from the disk unless the bucket has them. Returns whether it has all of them now.
+    async fn move_to_bucket(
+        &self,
+        disk: &Arc<Disk>,
+        bucket: &Bucket,
+        mut blobs: Vec<Stored>,
+        moved: &mut BTreeSet<Digest>,
+        reported: &mut Reported,
+    ) -> bool {
+        // Each controller starts elsewhere, so that they share the work.
+        let start = self.entropy.below(blobs.len() as u64);
+        blobs.rotate_left(usize::try_from(start).unwrap_or(0));
+        let mut uploaded = 0_u64;
+        for blob in blobs {
+            match Box::pin(self.move_one(disk, bucket, &blob)).await {
+                Ok(was_uploaded) => uploaded += u64::from(was_uploaded),
+                Err(error) => {
+                    if !std::mem::replace(&mut reported.cannot_move, true) {
+                        warn!(digest = %blob.digest, %error, "cannot move a blob to the bucket; retrying");
+                    }
+                    return false;
+                }
+            }
+            moved.insert(blob.digest);
+        }
+        if uploaded > 0 {
+            info!(blobs = uploaded, "moved blobs from the disk to the bucket");
+        }
+        reported.cannot_move = false;
+        true
+    }
+
+    async fn move_one(&self, disk: &Arc<Disk>, bucket: &Bucket, blob: &Stored) -> Result<bool, Error> {
+        if bucket.has(blob).await? {
+            return Ok(false);
+        }
+        let Some(opened) = disk.open_blob(&blob.digest).await.map_err(Error::disk)? else { return Ok(false) };
+        let Err(error) = self.upload(bucket, blob, Arc::clone(&opened.file)).await else { return Ok(true) };
+        // A damaged file must not hold up the others. Another controller moves its own copy.
+        let is_intact = disk.verify(&blob.digest, &opened, Speed::Background).await.map_err(Error::disk)?;
+        if is_intact { Err(error) } else { Ok(false) }
+    }
+}

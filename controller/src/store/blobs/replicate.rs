@@ -1,0 +1,142 @@
+//! Getting a blob onto a majority of the controllers' disks.
+//!
+//! The committing controller offers its draft, and the others copy it. It installs its own copy last, so a commit that fails
+//! leaves nothing here.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::{Arc, Weak};
+
+use berth_model::core::digest::Digest;
+use berth_process::shutdown::OnError;
+use futures::future::try_join;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::disk::{Disk, Speed, Trust};
+use super::draft::{Draft, Turn};
+use super::read::Reach;
+use super::{ByteStream, Error, Store, Stored, blocking};
+
+/// The copies that are under way.
+#[derive(Default)]
+pub(super) struct Copying {
+    /// Drafts that other controllers may read.
+    offered: Mutex<Vec<(Stored, Arc<File>)>>,
+    /// One lock for each blob that is being copied to this disk.
+    incoming: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+/// Withdraws the offer of a draft when it is dropped.
+struct Offer<'a>(&'a Copying, Arc<File>);
+
+/// Writes a blob to this disk only.
+pub(super) async fn store_here(disk: &Arc<Disk>, digest: &Digest, body: ByteStream) -> Result<(), Error> {
+    let turn = Draft::create(disk, digest.algorithm()).await?.turn().await?;
+    turn.append(body).await?;
+    turn.identify(Some(digest)).await?;
+    turn.sync().await?;
+    turn.install(digest).await
+}
+
+/// Waits until `needed` of `voters` results are successes, or until that has become impossible.
+pub(super) async fn majority(
+    results: &mut mpsc::Receiver<Result<(), Error>>,
+    voters: usize,
+    needed: usize,
+) -> Result<(), Error> {
+    let (mut stored, mut failures) = (0, Vec::new());
+    while stored < needed && voters - failures.len() >= needed {
+        match results.recv().await {
+            Some(Ok(())) => stored += 1,
+            Some(Err(error)) => failures.push(error),
+            None => return Err(Error::stopping()),
+        }
+    }
+    if stored >= needed {
+        return Ok(());
+    }
+    let full = failures.iter().filter(|error| matches!(error, Error::Full)).count();
+    if full > 0 && voters - full < needed {
+        return Err(Error::Full);
+    }
+    let reason = |error: Error| match error {
+        Error::Unavailable(reason) => reason,
+        other => other.to_string(),
+    };
+    let reasons: Vec<_> = failures.into_iter().map(reason).collect();
+    Err(Error::Unavailable(format!("no majority of controllers stored the blob: {}", reasons.join("; "))))
+}
+
+// === impl Copying ===
+
+impl Copying {
+    pub(super) fn offered(&self, blob: &Stored) -> Option<Arc<File>> {
+        self.offered.lock().iter().find(|(offered, _)| offered == blob).map(|(_, file)| Arc::clone(file))
+    }
+
+    fn offer(&self, blob: &Stored, file: &Arc<File>) -> Offer<'_> {
+        self.offered.lock().push((blob.clone(), Arc::clone(file)));
+        Offer(self, Arc::clone(file))
+    }
+
+    fn lock_of(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut incoming = self.incoming.lock();
+        incoming.retain(|_, lock| lock.strong_count() > 0);
+        let lock = incoming.get(digest).and_then(Weak::upgrade).unwrap_or_default();
+        incoming.insert(digest.clone(), Arc::downgrade(&lock));
+        lock
+    }
+}
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.0.offered.lock().retain(|(_, file)| !Arc::ptr_eq(file, &self.1));
+    }
+}
+
+// === impl Store ===
+
+impl Store {
+    /// Returns once the blob is durable here and on a majority of the voters. The other copies continue in the background.
+    pub(super) async fn replicate(&self, turn: &Turn, blob: &Stored) -> Result<(), Error> {
+        let group = self.peers.group();
+        let _offer = self.copying.offer(blob, turn.draft().file());
+        let (voters, needed) = (group.other_voters(), group.others_needed());
+        let (sender, mut results) = mpsc::channel(voters.max(1));
+        for peer in group.others {
+            let (sender, blob, source) = (sender.clone(), blob.clone(), self.peers.own_id());
+            self.spawn("blob copy", OnError::Log, async move {
+                let result = peer.replicate(&blob, source).await;
+                if peer.is_voter {
+                    // Nobody listens once a majority has responded.
+                    let _ = sender.try_send(result);
+                }
+            });
+        }
+        drop(sender);
+        try_join(turn.sync(), majority(&mut results, voters, needed)).await?;
+        turn.install(&blob.digest).await
+    }
+
+    /// Makes sure that this disk has an intact, durable copy whose grace period starts now. `source` is tried first.
+    pub(super) async fn copy_here(self: &Arc<Self>, blob: &Stored, source: Option<u64>) -> Result<(), Error> {
+        let (disk, digest) = (self.disk()?, &blob.digest);
+        let _only_copy = self.copying.lock_of(digest).lock_owned().await;
+        if let Some(opened) = disk.open_blob(digest).await.map_err(Error::disk)? {
+            let is_intact = opened.trust == Trust::Verified
+                || disk.verify(digest, &opened, Speed::Full).await.map_err(Error::disk)?;
+            let (disk, digest) = (Arc::clone(disk), digest.clone());
+            if is_intact && blocking(move || disk.refresh(&digest, &opened)).await.map_err(Error::disk)? {
+                return Ok(());
+            }
+        }
+        let (checked, size) = (Arc::clone(disk), blob.size);
+        blocking(move || checked.check_room(size)).await.map_err(Error::disk)?;
+        let content = self.read(blob, 0..blob.size, Reach::Peers { first: source }).await?;
+        store_here(disk, digest, content).await.map_err(|error| match error {
+            Error::Body(error) => Error::Unavailable(format!("the copy broke off: {error}")),
+            other => other,
+        })
+    }
+}

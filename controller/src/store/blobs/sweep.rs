@@ -1,0 +1,183 @@
+//! Deleting the blobs that nothing references.
+//!
+//! A blob is deleted if two consecutive sweeps found it unreferenced in a linearized view, and its last commit is older than
+//! the grace period. The time is read before the view. So a commit that looks old enough had the whole grace period to get its
+//! command into that view, and a later commit is seen under the disk's lock or has another key in the bucket.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::blob::view::referenced;
+use berth_model::core::digest::Digest;
+use object_store::path::Path;
+use tracing::{info, warn};
+
+use super::bucket::{Bucket, Listing, Object, newest};
+use super::disk::Disk;
+use super::limits::RESTORE_HOLD;
+use super::metrics::signed;
+use super::{Error, Store, Stored, blocking, epoch_ms};
+use crate::raft::Consensus;
+
+/// What one sweep decides by.
+#[derive(Clone, Debug)]
+pub(super) struct Basis {
+    /// Read before the view.
+    pub(super) now_ms: i64,
+    pub(super) grace: Duration,
+    pub(super) epoch_ms: i64,
+    pub(super) referenced: Arc<BTreeMap<Digest, u64>>,
+}
+
+/// What the previous sweep found.
+#[derive(Debug, Default)]
+pub(super) struct Sweeper {
+    unreferenced: BTreeSet<Digest>,
+    /// Blobs on the disk that the bucket has too.
+    moved: BTreeSet<Digest>,
+    surplus: BTreeSet<Path>,
+}
+
+/// Sweeps until it is dropped.
+pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus) {
+    let (mut sweeper, mut is_failing) = (Sweeper::default(), false);
+    loop {
+        tokio::time::sleep(store.settings.sweep_every).await;
+        let leads = consensus.leadership().borrow().is_leader;
+        let bucket = store.bucket.as_ref().filter(|_| leads);
+        if store.bucket.is_some() && !leads {
+            sweeper.surplus.clear();
+            store.metrics.bucket_bytes.set(0);
+            store.metrics.missing.set(0);
+        }
+        if disk.is_empty() && bucket.is_none() {
+            continue;
+        }
+        let now_ms = store.clock.unix_ms();
+        let Ok(view) = consensus.linearize().await else { continue };
+        if view.cluster_id().is_empty() {
+            continue;
+        }
+        let epoch_ms = epoch_ms(&view);
+        let Ok(referenced) = blocking(move || Ok(Arc::new(referenced(&view)))).await else { continue };
+        let basis = Basis { now_ms, grace: store.settings.grace, epoch_ms, referenced };
+        let mut swept = sweeper.sweep_disk(&store, &disk, &basis).await;
+        if let Some(bucket) = bucket {
+            swept = swept.and(sweeper.sweep_bucket(&store, bucket, &basis).await);
+        }
+        if let Some(error) = swept.as_ref().err().filter(|_| !is_failing) {
+            warn!(%error, "cannot sweep unreferenced blobs");
+        }
+        is_failing = swept.is_err();
+    }
+}
+
+// === impl Basis ===
+
+impl Basis {
+    /// Whether an unreferenced file that was last committed at this time may be deleted.
+    pub(super) fn is_expired(&self, committed_ms: i64) -> bool {
+        let is_held = committed_ms < self.epoch_ms && !self.has_passed(RESTORE_HOLD, self.epoch_ms);
+        self.has_passed(self.grace, committed_ms) && !is_held
+    }
+
+    /// The objects that are unreferenced, or are older copies of a referenced blob, and may be deleted.
+    pub(super) fn surplus(&self, listing: &Listing) -> BTreeSet<Path> {
+        // Objects of another epoch are left alone until its cluster has been silent for a long time.
+        let is_ours = |copy: &&Object| {
+            let seen = listing.epochs.get(&copy.epoch_ms).copied().unwrap_or(0);
+            copy.epoch_ms == self.epoch_ms
+                || self.has_passed(RESTORE_HOLD, seen.max(copy.written_ms).max(self.epoch_ms))
+        };
+        let mut surplus = BTreeSet::new();
+        for (digest, copies) in &listing.blobs {
+            let ours = || copies.iter().filter(is_ours);
+            let retained = match self.referenced.get(digest).map(|size| newest(ours(), *size)) {
+                Some(None) => continue,
+                retained => retained.flatten(),
+            };
+            let expired =
+                ours().filter(|copy| Some(*copy) != retained && self.has_passed(self.grace, copy.written_ms));
+            surplus.extend(expired.map(|copy| copy.key.clone()));
+        }
+        surplus
+    }
+
+    fn has_passed(&self, time: Duration, since_ms: i64) -> bool {
+        self.now_ms.saturating_sub(since_ms) > signed(time.as_millis())
+    }
+}
+
+// === impl Sweeper ===
+
+impl Sweeper {
+    pub(super) async fn sweep_disk(
+        &mut self,
+        store: &Store,
+        disk: &Arc<Disk>,
+        basis: &Basis,
+    ) -> Result<(), Error> {
+        let (unreferenced, moved) = (std::mem::take(&mut self.unreferenced), std::mem::take(&mut self.moved));
+        let scanned = Arc::clone(disk);
+        let (mut count, mut bytes) = (0, 0);
+        for (digest, size) in blocking(move || scanned.scan()).await.map_err(Error::disk)? {
+            let (disk, basis) = (Arc::clone(disk), basis.clone());
+            if !basis.referenced.contains_key(&digest) {
+                self.unreferenced.insert(digest.clone());
+                if unreferenced.contains(&digest) {
+                    let remove = move || disk.remove_if(&digest, |committed| basis.is_expired(committed));
+                    if blocking(remove).await.map_err(Error::disk)? {
+                        (count, bytes) = (count + 1, bytes + size);
+                    }
+                }
+            } else if let Some(bucket) = &store.bucket
+                && bucket.has(&Stored { digest: digest.clone(), size: basis.referenced[&digest] }).await?
+            {
+                // At the first sight, a sweep of the bucket with an older view may be about to delete that copy.
+                self.moved.insert(digest.clone());
+                if moved.contains(&digest) {
+                    blocking(move || disk.remove_if(&digest, |_| true)).await.map_err(Error::disk)?;
+                }
+            }
+        }
+        if count > 0 {
+            store.metrics.swept.inc_by(count);
+            info!(blobs = count, bytes, "deleted unreferenced blobs");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn sweep_bucket(
+        &mut self,
+        store: &Store,
+        bucket: &Bucket,
+        basis: &Basis,
+    ) -> Result<(), Error> {
+        let before = std::mem::take(&mut self.surplus);
+        let listing = bucket.list().await?;
+        let is_missing = |(digest, size): &(&Digest, &u64)| {
+            **size > 0 && listing.blobs.get(*digest).and_then(|copies| newest(copies, **size)).is_none()
+        };
+        store.metrics.missing.set(signed(basis.referenced.iter().filter(is_missing).count()));
+        store
+            .metrics
+            .bucket_bytes
+            .set(signed(listing.blobs.values().flatten().map(|copy| copy.size).sum::<u64>()));
+        if listing.blobs.is_empty() {
+            return Ok(());
+        }
+        bucket.mark_epoch(basis.epoch_ms).await?;
+        let surplus = basis.surplus(&listing);
+        let due: Vec<&Path> = surplus.intersection(&before).collect();
+        for key in &due {
+            bucket.delete(key).await?;
+            store.metrics.swept.inc();
+        }
+        if !due.is_empty() {
+            info!(blobs = due.len(), "deleted unreferenced blobs from the bucket");
+        }
+        self.surplus = surplus;
+        Ok(())
+    }
+}

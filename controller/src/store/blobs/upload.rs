@@ -1,0 +1,199 @@
+//! The uploads that this controller stages. They end with the process, because the state of their hash is in memory.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::digest::{Algorithm, Digest};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use super::draft::{Draft, Turn};
+use super::limits::{UPLOAD_IDLE, UPLOADS, UPLOADS_PER_OWNER};
+use super::{ByteStream, Error, Store, Stored};
+
+/// How often idle uploads are looked for.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(60);
+
+/// How long a request for the offset waits for an append whose body has just broken off.
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// Identifies an upload and the controller that stages it. Spelled like a UUID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct UploadId {
+    pub(super) controller: u64,
+    number: u64,
+}
+
+/// The text is not an upload id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not an upload id")]
+pub struct ParseUploadIdError;
+
+pub(super) struct Table {
+    uploads: Mutex<BTreeMap<UploadId, Upload>>,
+    slots: Arc<Semaphore>,
+}
+
+struct Upload {
+    owner: String,
+    draft: Arc<Draft>,
+    used: Instant,
+    _slot: OwnedSemaphorePermit,
+}
+
+/// Discards idle uploads until it is dropped.
+pub(super) async fn expire(store: Arc<Store>) {
+    loop {
+        tokio::time::sleep(EXPIRY_PERIOD).await;
+        store.uploads.expire(Instant::now());
+    }
+}
+
+// === impl UploadId ===
+
+impl fmt::Display for UploadId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hex = format!("{:016x}{:016x}", self.controller, self.number);
+        write!(formatter, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+    }
+}
+
+impl FromStr for UploadId {
+    type Err = ParseUploadIdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let bits = u128::from_str_radix(&text.replace('-', ""), 16).map_err(|_| ParseUploadIdError)?;
+        let id = Self { controller: (bits >> 64) as u64, number: bits as u64 };
+        if id.to_string().eq_ignore_ascii_case(text) { Ok(id) } else { Err(ParseUploadIdError) }
+    }
+}
+
+// === impl Table ===
+
+impl Default for Table {
+    fn default() -> Self {
+        Self { uploads: Mutex::default(), slots: Arc::new(Semaphore::new(UPLOADS)) }
+    }
+}
+
+impl Table {
+    pub(super) fn expire(&self, now: Instant) {
+        self.uploads.lock().retain(|_, upload| {
+            if upload.draft.is_busy() {
+                upload.used = now;
+            }
+            !upload.draft.is_closed() && now.saturating_duration_since(upload.used) < UPLOAD_IDLE
+        });
+    }
+
+    fn slot(&self) -> Result<OwnedSemaphorePermit, Error> {
+        Arc::clone(&self.slots).try_acquire_owned().map_err(|_| Error::TooManyUploads)
+    }
+
+    fn get(&self, owner: &str, id: UploadId) -> Result<Arc<Draft>, Error> {
+        let mut uploads = self.uploads.lock();
+        let upload = uploads.get_mut(&id).filter(|upload| upload.owner == owner && !upload.draft.is_closed());
+        let upload = upload.ok_or(Error::UnknownUpload)?;
+        upload.used = Instant::now();
+        Ok(Arc::clone(&upload.draft))
+    }
+
+    /// Forgets an upload if it was installed or discarded.
+    fn release(&self, id: UploadId, draft: &Draft) {
+        if draft.is_closed() {
+            self.uploads.lock().remove(&id);
+        }
+    }
+}
+
+// === impl Store ===
+
+impl Store {
+    pub(super) async fn begin(&self, owner: &str) -> Result<UploadId, Error> {
+        let slot = self.uploads.slot()?;
+        let draft = Draft::create(self.disk()?, Algorithm::Sha256).await?;
+        let id = UploadId { controller: self.peers.own_id(), number: self.entropy.u64() };
+        let mut uploads = self.uploads.uploads.lock();
+        if uploads.values().filter(|upload| upload.owner == owner).count() >= UPLOADS_PER_OWNER {
+            return Err(Error::TooManyUploads);
+        }
+        uploads.insert(id, Upload { owner: owner.to_owned(), draft, used: Instant::now(), _slot: slot });
+        Ok(id)
+    }
+
+    pub(super) async fn offset(&self, owner: &str, id: UploadId) -> Result<u64, Error> {
+        let draft = self.uploads.get(owner, id)?;
+        match timeout(SETTLE, draft.turn()).await {
+            Ok(Err(error)) => Err(error),
+            Ok(Ok(_)) | Err(_) => Ok(draft.length()),
+        }
+    }
+
+    pub(super) async fn append(
+        &self,
+        owner: &str,
+        id: UploadId,
+        at: Option<u64>,
+        body: ByteStream,
+    ) -> Result<u64, Error> {
+        let draft = self.uploads.get(owner, id)?;
+        let turn = draft.turn().await?;
+        if at.is_some_and(|at| at != draft.length()) {
+            return Err(Error::Offset { expected: draft.length() });
+        }
+        let appended = turn.append(body).await;
+        self.uploads.release(id, &draft);
+        appended
+    }
+
+    pub(super) async fn commit(
+        &self,
+        owner: &str,
+        id: UploadId,
+        expected: Option<&Digest>,
+    ) -> Result<Stored, Error> {
+        let draft = self.uploads.get(owner, id)?;
+        let stored = self.finish(&draft.turn().await?, expected).await;
+        self.uploads.release(id, &draft);
+        stored
+    }
+
+    pub(super) async fn abort(&self, owner: &str, id: UploadId) -> Result<(), Error> {
+        let draft = self.uploads.get(owner, id)?;
+        draft.discard().await;
+        self.uploads.release(id, &draft);
+        Ok(())
+    }
+
+    pub(super) async fn put(&self, body: ByteStream, expected: Option<&Digest>) -> Result<Stored, Error> {
+        let _slot = self.uploads.slot()?;
+        let draft =
+            Draft::create(self.disk()?, expected.map_or(Algorithm::Sha256, Digest::algorithm)).await?;
+        let turn = draft.turn().await?;
+        let stored = match turn.append(body).await {
+            Ok(_) => self.finish(&turn, expected).await,
+            Err(error) => Err(error),
+        };
+        if stored.is_err() {
+            draft.discard().await;
+        }
+        stored
+    }
+
+    /// Makes a draft a durable blob. It stays open only if that can be retried.
+    async fn finish(&self, turn: &Turn, expected: Option<&Digest>) -> Result<Stored, Error> {
+        let (blob, draft) = (turn.identify(expected).await?, turn.draft());
+        let stored = match &self.bucket {
+            Some(bucket) => self.upload(bucket, &blob, Arc::clone(draft.file())).await,
+            None => self.replicate(turn, &blob).await,
+        };
+        if !draft.is_closed() && matches!(stored, Ok(()) | Err(Error::Full)) {
+            draft.discard().await;
+        }
+        stored.map(|()| blob)
+    }
+}

@@ -1,0 +1,92 @@
+//! The images and S3 objects after the state of a backup, read as a stream: `DIGEST SIZE\n` and the content for each, and
+//! then `END COUNT\n`.
+
+use std::io::{BufRead, Read as _};
+
+use ring::digest::{Context, SHA256, SHA512};
+
+use super::{Error, hex, read_line};
+
+const END: &str = "END";
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The blobs of a backup. Each is checked against its digest when its end is reached.
+pub struct Blobs<R> {
+    /// None after the last one, and in a backup without images.
+    input: Option<R>,
+    current: Option<Current>,
+    count: u64,
+}
+
+struct Current {
+    hex: String,
+    left: u64,
+    hash: Context,
+}
+
+/// What comes before the content of a blob.
+#[must_use]
+pub fn blob_head(digest: &str, size: u64) -> Vec<u8> {
+    format!("{digest} {size}\n").into_bytes()
+}
+
+/// What comes after the last of `count` blobs.
+#[must_use]
+pub fn end(count: u64) -> Vec<u8> {
+    blob_head(END, count)
+}
+
+// === impl Blobs ===
+
+impl<R: BufRead> Blobs<R> {
+    pub(super) fn new(input: Option<R>) -> Self {
+        Self { input, current: None, count: 0 }
+    }
+
+    /// Skips the rest of the current blob, and returns the digest of the next.
+    pub fn next_blob(&mut self) -> Result<Option<String>, Error> {
+        while self.next_chunk()?.is_some() {}
+        let Some(input) = &mut self.input else { return Ok(None) };
+        let line = read_line(input)?.ok_or(Error::Checksum)?;
+        let (name, number) = line.split_once(' ').ok_or(Error::Checksum)?;
+        let number: u64 = number.parse().map_err(|_| Error::Checksum)?;
+        let (algorithm, hex) = match name.split_once(':') {
+            Some(("sha256", hex)) => (&SHA256, hex),
+            Some(("sha512", hex)) => (&SHA512, hex),
+            None if name == END && number == self.count && input.fill_buf()?.is_empty() => {
+                self.input = None;
+                return Ok(None);
+            }
+            _ => return Err(Error::Checksum),
+        };
+        self.current = Some(Current { hex: hex.to_owned(), left: number, hash: Context::new(algorithm) });
+        self.count += 1;
+        Ok(Some(name.to_owned()))
+    }
+
+    /// The next bytes of the current blob; none at its end.
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        if let Some(ended) = self.current.take_if(|current| current.left == 0) {
+            return if hex(ended.hash.finish().as_ref()) == ended.hex {
+                Ok(None)
+            } else {
+                Err(Error::Checksum)
+            };
+        }
+        let (Some(input), Some(current)) = (&mut self.input, &mut self.current) else { return Ok(None) };
+        let length = current.left.min(CHUNK_BYTES);
+        let mut chunk = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
+        if input.take(length).read_to_end(&mut chunk)? as u64 != length {
+            return Err(Error::Checksum);
+        }
+        current.left -= length;
+        current.hash.update(&chunk);
+        Ok(Some(chunk))
+    }
+
+    /// Checks all remaining blobs, and returns how many the backup has.
+    pub fn verify(mut self) -> Result<u64, Error> {
+        while self.next_blob()?.is_some() {}
+        Ok(self.count)
+    }
+}

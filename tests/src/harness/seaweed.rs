@@ -1,0 +1,93 @@
+//! An S3-compatible store of a test's own: SeaweedFS on loopback, with one bucket and one access key.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Child;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use reqwest::StatusCode;
+
+use super::daemon::Place;
+use super::slot::Slot;
+use super::wait::try_until;
+use super::{log_scan, oci};
+
+const STARTS_WITHIN: Duration = Duration::from_secs(90);
+const BUCKET: &str = "images";
+const KEY: (&str, &str) = ("BERTHTESTKEY", "secret-of-the-test-bucket");
+
+/// Its servers, by the prefix of their flags. Each has a port and one for gRPC.
+const SERVERS: [&str; 4] = ["s3", "filer", "volume", "master"];
+
+/// See the module. It ends when it is dropped.
+#[derive(Debug)]
+pub struct Seaweed {
+    child: Child,
+    slot: Slot,
+}
+
+// === impl Seaweed ===
+
+impl Seaweed {
+    /// Starts `weed`; it is not ready yet.
+    ///
+    /// # Errors
+    /// When it cannot be run.
+    pub fn spawn(program: &Path) -> Result<Self> {
+        let slot = Slot::take()?;
+        let dir = slot.dir();
+        let credentials = serde_json::json!({ "accessKeyId": KEY.0, "secretAccessKey": KEY.1 });
+        fs::write(dir.join("credentials.json"), credentials.to_string())?;
+        let identities = serde_json::json!({ "identities": [{
+            "name": "berth",
+            "credentials": [{ "accessKey": KEY.0, "secretKey": KEY.1 }],
+            "actions": ["Read", "Write", "List"],
+        }] });
+        fs::write(dir.join("identities.json"), identities.to_string())?;
+        let log = File::create(dir.join("log"))?;
+        let mut command = Place::Here.command();
+        command.arg(program).current_dir(dir).stdout(log.try_clone()?).stderr(log);
+        command.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.peers=none"]);
+        command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=20"]);
+        command.args(["-s3", "-s3.config=identities.json", "-s3.port.iceberg=0"]);
+        command.args(["-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
+        for (index, server) in (0..).step_by(2).zip(SERVERS) {
+            command.arg(format!("-{server}.port={}", slot.port(index)));
+            command.arg(format!("-{server}.port.grpc={}", slot.port(index + 1)));
+        }
+        Ok(Self { child: command.spawn().with_context(|| format!("start {command:?}"))?, slot })
+    }
+
+    /// Waits until the bucket exists and stores objects, and returns the flags with which a controller uses it.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub async fn ready(&self) -> Result<Vec<String>> {
+        let [s3, filer] = [0, 2].map(|index| format!("http://127.0.0.1:{}", self.slot.port(index)));
+        let client = oci::http_client();
+        let ready = try_until(STARTS_WITHIN, async || {
+            // A directory below `buckets` is a bucket. Small files would not need a volume.
+            let file = client.put(format!("{filer}/buckets/{BUCKET}/ready")).body(vec![1; 1 << 16]);
+            oci::expect(file, StatusCode::CREATED).await?;
+            oci::expect(client.get(format!("{s3}/{BUCKET}/ready")), StatusCode::FORBIDDEN).await
+        });
+        ready.await.with_context(|| log_scan::tail(&self.slot.dir().join("log"), 30))?;
+        Ok(vec![
+            format!("--blob-store=s3://{BUCKET}/berth"),
+            format!("--blob-store-endpoint={s3}"),
+            format!("--blob-store-credentials={}", self.slot.dir().join("credentials.json").display()),
+        ])
+    }
+}
+
+impl Drop for Seaweed {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        // No flag moves these.
+        for (index, server) in (1..).step_by(2).zip(SERVERS) {
+            let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{}.sock", self.slot.port(index)));
+        }
+    }
+}
