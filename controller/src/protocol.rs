@@ -13,6 +13,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::middleware::from_fn_with_state;
 use axum::routing::{any, post};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
@@ -40,6 +41,7 @@ pub mod json;
 mod members;
 mod query;
 mod remote_write;
+mod s3;
 pub mod schema;
 pub mod sigv4;
 pub mod target;
@@ -71,6 +73,7 @@ pub struct Endpoint {
     room: body::Room,
     strangers: body::Room,
     trail: Trail,
+    s3: s3::Site,
 }
 
 /// Whether the endpoint is served over TLS.
@@ -123,18 +126,21 @@ impl Endpoint {
             room,
             strangers,
             trail: api.audit(),
+            s3: s3::Site::of(api),
         }
     }
 
-    /// What to serve.
-    pub fn into_routes(self) -> Routes {
+    /// What to serve. `beside` adds the other routes of the port. S3 comes before all, because a key can be any path.
+    pub fn into_routes(self, beside: impl FnOnce(Routes) -> Routes) -> Routes {
         let channels =
             Router::new().route(channel::PATH, any(channel::connect)).with_state(Arc::clone(&self.channels));
         let endpoint = Arc::new(self);
         let written = Router::new()
             .route(remote_write::PATH, post(remote_write::write))
             .with_state(Arc::clone(&endpoint));
-        Routes::from(channels.merge(written).fallback(serve).with_state(endpoint))
+        let routes =
+            beside(Routes::from(channels.merge(written).fallback(serve).with_state(Arc::clone(&endpoint))));
+        Routes::from(routes.into_axum_router().layer(from_fn_with_state(endpoint, s3::intercept)))
     }
 
     /// Where the caller found this endpoint, for what it is to open next.

@@ -158,6 +158,10 @@ pub enum SealedIn {
     Parameter(String),
     /// By id.
     Certificate(String),
+    /// The data key of an S3 object, by bucket and key.
+    Object(String, String),
+    /// The data key of a multipart upload, by bucket and id.
+    Upload(String, String),
 }
 
 /// The same value under another sealing key.

@@ -1,8 +1,12 @@
 //! Deployments as CodeDeploy has them: the handlers.
 
+use std::sync::Arc;
+
 use berth_model::codedeploy::validate::{self, deployment};
 use berth_model::core::error::{ApiError, Exception};
 use berth_proto::codedeploy::v1 as pb;
+use berth_proto::rpc::server::{Authorize, Decoded};
+use bytes::Bytes;
 use pb::deployment_groups_server::DeploymentGroups;
 use pb::deployments_server::Deployments;
 use tonic::Request;
@@ -142,6 +146,7 @@ impl Deployments for Handlers {
         &self,
         mut request: Request<pb::CreateDeploymentRequest>,
     ) -> Answer<pb::CreateDeploymentResponse> {
+        let is_from_s3 = self.read_app_spec(request.get_mut()).await?;
         if let Some(revision) = &mut request.get_mut().revision {
             let contents = [&mut revision.app_spec_content, &mut revision.string];
             contents
@@ -150,6 +155,14 @@ impl Deployments for Handlers {
                 .filter_map(|given| given.content.as_mut())
                 .try_for_each(as_json)
                 .map_err(Error::from)?;
+        }
+        // Only now is it known which task definition the deployment runs, and so which roles it passes.
+        if is_from_s3 && let Some(guard) = request.extensions().get::<Arc<dyn Authorize>>() {
+            guard.authorize(Decoded {
+                message: request.get_ref(),
+                encoded: &Bytes::new(),
+                is_stream: false,
+            })?;
         }
         let answer = |id, _: &_| Ok(pb::CreateDeploymentResponse { deployment_id: Some(id) });
         self.change(request, deployment::create, answer).await
@@ -194,6 +207,26 @@ impl Deployments for Handlers {
     ) -> Answer<pb::ContinueDeploymentResponse> {
         let go_on = |request: &_, view: &_, _: &mut _| deployment::go_on(request, view);
         self.change(request, go_on, |(), _| Ok(pb::ContinueDeploymentResponse {})).await
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// If the revision is in S3, adds its content to the request and returns true.
+    async fn read_app_spec(&self, request: &mut pb::CreateDeploymentRequest) -> Result<bool, Error> {
+        let Some(revision) = &mut request.revision else { return Ok(false) };
+        let Some(location) = &revision.s3_location else { return Ok(false) };
+        let view = self.shared().linearized_view(None).await?;
+        let object = deployment::app_spec_object(location, &view)?;
+        let text =
+            Box::pin(self.shared().object_text((location.bucket(), location.key()), object, APP_SPEC_BYTES));
+        let content = text.await.map_err(|error| match error {
+            Error::Refused(error) => ApiError::new(Exception::InvalidRevision, error.message).into(),
+            other => other,
+        })?;
+        revision.app_spec_content = Some(pb::AppSpecContent { content: Some(content), sha256: None });
+        Ok(true)
     }
 }
 

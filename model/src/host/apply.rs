@@ -141,5 +141,13 @@ fn reseal(state: &mut State, value: &Resealed) {
             replace(&mut certificate.sealed_key);
             certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
         }
+        SealedIn::Object(bucket, key) => {
+            let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
+            object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
+        }
+        SealedIn::Upload(bucket, id) => {
+            let upload = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.uploads.get_mut(id));
+            upload.into_iter().for_each(|upload| replace(&mut Arc::make_mut(upload).sealed_key));
+        }
     }
 }

@@ -6,6 +6,7 @@ use crate::core::id::InstanceId;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::host::{Host, JoinToken, SealedIn, Tables};
+use crate::s3;
 use crate::secretsmanager::Secret;
 use crate::ssm::parameter::Parameter;
 use crate::state::State;
@@ -138,5 +139,22 @@ pub fn sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
             SealedValue { record: SealedIn::Certificate(certificate.id.clone()), subject, sealed }
         })
     });
-    keys.chain(secrets).chain(parameters).chain(certificates).filter(|value| !value.sealed.is_empty())
+    let all = keys.chain(secrets).chain(parameters).chain(certificates).chain(data_keys(view));
+    all.filter(|value| !value.sealed.is_empty())
+}
+
+/// The data keys of S3 objects and multipart uploads.
+fn data_keys(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+    view.s3.buckets().flat_map(|(name, bucket)| {
+        let objects = bucket.objects.iter().map(move |(key, object)| SealedValue {
+            record: SealedIn::Object(name.to_owned(), key.clone()),
+            subject: s3::seal_of(name, key),
+            sealed: &object.sealed_key,
+        });
+        objects.chain(bucket.uploads.iter().map(move |(id, upload)| SealedValue {
+            record: SealedIn::Upload(name.to_owned(), id.clone()),
+            subject: s3::seal_of(name, &upload.request.key),
+            sealed: &upload.sealed_key,
+        }))
+    })
 }

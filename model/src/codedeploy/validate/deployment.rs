@@ -171,6 +171,7 @@ pub fn create(
         id: id.clone(),
         spec: Wire::new(pb::CreateDeploymentRequest {
             deployment_config_name: Some(name.to_owned()),
+            revision: request.revision.clone().map(as_given),
             ..request.clone()
         }),
         service: key,
@@ -335,10 +336,43 @@ pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, 
     app_spec(request).map(|file| file.task_definition)
 }
 
+/// The object that a revision in S3 names.
+pub fn app_spec_object<'a>(
+    location: &pb::S3Location,
+    deployment: &'a State,
+) -> Result<&'a crate::s3::Object, ApiError> {
+    let invalid = |cause: &str| {
+        let text = format!(
+            "The AppSpec file s3://{}/{} cannot be used: {cause}.",
+            location.bucket(),
+            location.key()
+        );
+        ApiError::new(Exception::InvalidRevision, text)
+    };
+    if !["", "yaml", "json"].contains(&location.bundle_type().to_lowercase().as_str()) {
+        return Err(invalid("the bundle type of an ECS deployment is YAML or JSON"));
+    }
+    if !["", "null"].contains(&location.version()) {
+        return Err(invalid("objects have no versions"));
+    }
+    let object = deployment.s3().bucket(location.bucket()).and_then(|bucket| bucket.object(location.key()));
+    let object = object.map_err(|_| invalid("it does not exist"))?;
+    let etag = location.e_tag().trim_matches('"');
+    if etag.is_empty() || etag == object.etag { Ok(object) } else { Err(invalid("it has another ETag")) }
+}
+
+/// Removes the content that the handler read from S3.
+fn as_given(mut revision: pb::RevisionLocation) -> pb::RevisionLocation {
+    if revision.s3_location.is_some() {
+        revision.app_spec_content = None;
+    }
+    revision
+}
+
 fn app_spec(request: &pb::CreateDeploymentRequest) -> Result<appspec::AppSpec, ApiError> {
     let revision = request.revision.as_ref();
     let content =
         revision.and_then(|revision| revision.app_spec_content.as_ref().or(revision.string.as_ref()));
     let content = content.and_then(|content| content.content.as_deref());
-    appspec::parse(content.ok_or_else(|| unsupported("A revision other than AppSpecContent"))?)
+    appspec::parse(content.ok_or_else(|| unsupported("A revision other than AppSpecContent or S3"))?)
 }

@@ -32,7 +32,7 @@ pub enum Source<'a> {
     Secret(String),
     /// A parameter, by name or ARN, possibly with a version or label.
     Parameter(&'a str),
-    /// An environment file, by the ARN of an S3 object.
+    /// An environment file or a log router's configuration, by the ARN of an S3 object.
     Object(&'a str),
 }
 
@@ -74,8 +74,7 @@ pub fn resolve_credentials(reference: &str, view: &State) -> Result<Value, Strin
     of_secret(reference, view)
 }
 
-/// What an entry of `environmentFiles` means. The ARN of an object names a parameter: what is in buckets elsewhere
-/// nobody here can read.
+/// What an entry of `environmentFiles` means if no bucket has such an object. The ARN of an object then names a parameter.
 pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
     if !is_object(reference) {
         return resolve(reference, view);
@@ -84,8 +83,8 @@ pub fn resolve_file(reference: &str, view: &State) -> Result<Value, String> {
     let name = format!("{FILES}/{object}");
     resolve(&name, view).map_err(|_| {
         format!(
-            "failed to download env files: the parameter {name}, which should hold the file {reference}, \
-             does not exist"
+            "failed to download env files: the object {reference} does not exist, and neither does the parameter \
+             {name}"
         )
     })
 }

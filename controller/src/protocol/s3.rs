@@ -1,0 +1,247 @@
+//! S3's REST protocol.
+//!
+//! ```text
+//! request ► claim: which key ► s3s: signature, route, XML, aws-chunked ► guard ► operations ► the API's routes, in-process
+//! ```
+//!
+//! Each request gets an s3s service of its own, which knows only the claimed key: the secret of temporary credentials
+//! comes from their token, which s3s does not pass on. Authorisation and audit are those of every other call.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use berth_proto::rpc::Portable;
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use parking_lot::Mutex;
+use s3s::auth::SimpleAuth;
+use s3s::config::{S3Config, S3ConfigProvider, StaticConfigProvider};
+use s3s::service::S3ServiceBuilder;
+use s3s::{S3Error, S3Result, TrailingHeaders};
+
+use self::body::Metered;
+use self::claim::Claim;
+use self::host::Domain;
+use super::{Endpoint, call, not_held};
+use crate::api::Api;
+use crate::api::auth::Principal;
+use crate::api::auth::grant::Door;
+use crate::api::edge::RequestId;
+use crate::api::handlers::Handlers;
+use crate::region::Chosen;
+use crate::services::s3::Transfer;
+use crate::services::s3::limits::XML_BYTES;
+
+mod body;
+mod bucket;
+mod claim;
+mod convert;
+mod error;
+mod guard;
+mod host;
+mod list;
+mod object;
+mod operations;
+mod setting;
+mod upload;
+
+static CONFIG: LazyLock<Arc<dyn S3ConfigProvider>> = LazyLock::new(|| {
+    let mut config = S3Config::default();
+    config.xml_max_body_size = XML_BYTES;
+    Arc::new(StaticConfigProvider::new(Arc::new(config)))
+});
+
+/// What the protocol knows of its controller.
+pub(super) struct Site {
+    handlers: Handlers,
+    domain: Domain,
+}
+
+/// One request.
+struct Exchange {
+    endpoint: Arc<Endpoint>,
+    principal: Principal,
+    /// `None` if it is signed for a region that is not served.
+    region: Option<Chosen>,
+    /// Whether it has Signature Version 2.
+    is_legacy: bool,
+    id: RequestId,
+    headers: HeaderMap,
+    body: Metered,
+    /// Whether the signature was correct. Until then the principal is only claimed.
+    is_verified: AtomicBool,
+    trailers: Mutex<Option<TrailingHeaders>>,
+    /// Added to the response, unless it has them.
+    response_headers: Mutex<HeaderMap>,
+}
+
+/// An exchange as s3s holds it.
+struct Service(Arc<Exchange>);
+
+/// The layer that serves the requests which are signed for S3, in their header or as a presigned URL.
+pub(super) async fn intercept(
+    State(endpoint): State<Arc<Endpoint>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match Claim::of(request.uri(), request.headers()) {
+        Some(claim) => Box::pin(serve(endpoint, claim, request)).await,
+        None => next.run(request).await,
+    }
+}
+
+async fn serve(endpoint: Arc<Endpoint>, claim: Claim, request: Request) -> Response {
+    let id = RequestId::new(endpoint.entropy.u128());
+    let (request, body) = request.into_parts();
+    let (body, expects_continue) = (Metered::new(body), request.headers.contains_key(header::EXPECT));
+    let served = respond(endpoint, claim, request, body.clone(), &id).await;
+    let mut response = served.unwrap_or_else(error::response);
+    if expects_continue && !body.was_read() {
+        // The client may or may not send the body now, so the connection cannot be used again.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    } else if !response.status().is_success() {
+        super::body::discard(body.rest()).await;
+    }
+    let headers = response.headers_mut();
+    headers.extend(
+        HeaderValue::try_from(id.as_str()).map(|id| (HeaderName::from_static("x-amz-request-id"), id)),
+    );
+    // The console has the same origin, so an object must never run as a page of it.
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+async fn respond(
+    endpoint: Arc<Endpoint>,
+    claim: Claim,
+    mut request: http::request::Parts,
+    body: Metered,
+    id: &RequestId,
+) -> S3Result<Response> {
+    if request.headers.contains_key("x-amz-account-id") {
+        return Ok(error::control_api());
+    }
+    let failed = |error: S3Error| {
+        endpoint.trail.unauthenticated(None, Some(&claim.access_key_id), error.code().as_str(), id);
+        error
+    };
+    claim.prepare(&mut request, endpoint.clock.unix_ms()).map_err(failed)?;
+    let token = request.headers.get(super::SESSION_TOKEN).map(|token| token.to_str().unwrap_or_default());
+    let held = || endpoint.authenticator.credentials(&claim.access_key_id, token, endpoint.clock.unix_ms());
+    let held = endpoint.authenticator.current(held).await;
+    let held = held.map_err(|cause| failed(error::of_fault(not_held(cause), id)))?;
+    let exchange = Arc::new(Exchange {
+        endpoint: Arc::clone(&endpoint),
+        principal: held.principal.connected(&request.extensions),
+        region: claim
+            .region
+            .as_ref()
+            .map_or_else(|| Some(Chosen::default()), |name| endpoint.regions.choose(name)),
+        is_legacy: claim.region.is_none(),
+        id: id.clone(),
+        headers: request.headers.clone(),
+        body: body.clone(),
+        is_verified: AtomicBool::new(false),
+        trailers: Mutex::default(),
+        response_headers: Mutex::default(),
+    });
+    let mut service = S3ServiceBuilder::new(Service(Arc::clone(&exchange)));
+    service.set_config(Arc::clone(&CONFIG));
+    service.set_host(endpoint.s3.domain.clone());
+    service.set_auth(SimpleAuth::from_single(claim.access_key_id.as_str(), held.secret.as_str()));
+    service.set_access(Service(Arc::clone(&exchange)));
+    let request = http::Request::from_parts(request, s3s::Body::http_body_unsync(body));
+    let response = service.build().call(request).await.map_err(|_| error::internal())?;
+    if response.status() == StatusCode::FORBIDDEN && !exchange.is_verified.load(Ordering::Acquire) {
+        endpoint.trail.unauthenticated(None, Some(&claim.access_key_id), "SignatureDoesNotMatch", id);
+    }
+    exchange.finish(response.map(Body::new).into_response())
+}
+
+/// Any Authorization header and any query: the claim is read or rejected.
+#[cfg(any(test, fuzzing))]
+pub(super) fn fuzz(authorization: &str, query: &[u8]) {
+    let request =
+        http::Request::put([&b"/b/k?"[..], query].concat()).header(header::AUTHORIZATION, authorization);
+    let Ok((mut request, ())) = request.body(()).map(http::Request::into_parts) else { return };
+    if let Some(claim) = Claim::of(&request.uri, &request.headers) {
+        drop(claim.prepare(&mut request, 0));
+    }
+}
+
+// === impl Site ===
+
+impl Site {
+    pub(super) fn of(api: &Api) -> Self {
+        let handlers = api.handlers().clone();
+        Self { domain: Domain::of(&handlers.shared().parts.aws_address), handlers }
+    }
+}
+
+// === impl Exchange ===
+
+impl Exchange {
+    /// Calls a method of `berth.s3.v1`, such as `Objects/HeadObject`.
+    async fn call<Q: Portable, A: Portable>(&self, method: &str, request: &Q) -> S3Result<A> {
+        self.transfer(method, request, Transfer::default()).await
+    }
+
+    /// Calls a method that returns nothing, for an operation whose output is empty.
+    async fn change<Q: Portable, A: Default>(&self, method: &str, request: &Q) -> S3Result<A> {
+        self.send(method, request.written(), Transfer::default()).await.map(|_| A::default())
+    }
+
+    /// Calls a method with bytes that travel beside the messages.
+    async fn transfer<Q: Portable, A: Portable>(
+        &self,
+        method: &str,
+        request: &Q,
+        transfer: Transfer,
+    ) -> S3Result<A> {
+        let response = self.send(method, request.written(), transfer).await?;
+        A::read(&response).map_err(|_| error::internal())
+    }
+
+    async fn send(&self, method: &str, message: Vec<u8>, transfer: Transfer) -> S3Result<bytes::Bytes> {
+        let (path, mut extensions) = (format!("/berth.s3.v1.{method}"), Extensions::new());
+        extensions.insert(transfer);
+        let region = self.region.clone().unwrap_or_default();
+        let caller = (Some(self.principal.clone()), region, self.id.clone(), Door::default());
+        let called =
+            call::call_with(&self.endpoint.routes, &path, &message, caller, (&self.headers, extensions));
+        called.await.map_err(|fault| error::of_fault(fault, &self.id))
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok())
+    }
+
+    fn set_header(&self, name: &str, value: &str) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
+        {
+            self.response_headers.lock().insert(name, value);
+        }
+    }
+
+    /// The account that owns every bucket.
+    fn account(&self) -> String {
+        self.endpoint.s3.handlers.shared().parts.consensus.view().scope().account.to_string()
+    }
+
+    fn finish(&self, mut response: Response) -> S3Result<Response> {
+        if self.body.found_no_room() {
+            return Err(error::slow_down("Too many large requests, or an aws-chunked chunk is too large."));
+        }
+        for (name, value) in &*self.response_headers.lock() {
+            response.headers_mut().entry(name).or_insert_with(|| value.clone());
+        }
+        if response.status() == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {
+            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        }
+        Ok(response)
+    }
+}

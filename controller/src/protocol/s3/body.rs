@@ -1,0 +1,98 @@
+//! The raw body of a request. s3s collects XML and each aws-chunked chunk in memory, so this bounds what it has taken and
+//! not passed on, and how long it waits.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Sleep, sleep};
+
+use crate::services::s3::limits::{BUFFERED_BYTES, IDLE_TIMEOUT};
+
+static ROOM: Semaphore = Semaphore::const_new(BUFFERED_BYTES);
+
+/// Clones are the same.
+#[derive(Clone)]
+pub(super) struct Metered(Arc<Mutex<Inner>>);
+
+#[derive(Default)]
+struct Inner {
+    body: Body,
+    held: Option<SemaphorePermit<'static>>,
+    idle: Option<Pin<Box<Sleep>>>,
+    was_read: bool,
+    found_no_room: bool,
+}
+
+// === impl Metered ===
+
+impl Metered {
+    pub(super) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(Inner { body, ..Inner::default() })))
+    }
+
+    /// Notes that the bytes so far were passed on.
+    pub(super) fn release(&self) {
+        self.0.lock().held = None;
+    }
+
+    pub(super) fn was_read(&self) -> bool {
+        self.0.lock().was_read
+    }
+
+    pub(super) fn found_no_room(&self) -> bool {
+        self.0.lock().found_no_room
+    }
+
+    /// What was not read.
+    pub(super) fn rest(&self) -> Body {
+        std::mem::take(&mut self.0.lock().body)
+    }
+}
+
+impl HttpBody for Metered {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let inner = &mut *self.0.lock();
+        let Poll::Ready(frame) = Pin::new(&mut inner.body).poll_frame(context) else {
+            let idle = inner.idle.get_or_insert_with(|| Box::pin(sleep(IDLE_TIMEOUT)));
+            return idle.as_mut().poll(context).map(|()| Some(Err(io::ErrorKind::TimedOut.into())));
+        };
+        inner.idle = None;
+        Poll::Ready(frame.map(|frame| inner.admit(frame.map_err(io::Error::other)?)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.lock().body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.lock().body.size_hint()
+    }
+}
+
+// === impl Inner ===
+
+impl Inner {
+    fn admit(&mut self, frame: Frame<Bytes>) -> io::Result<Frame<Bytes>> {
+        self.was_read = true;
+        let bytes = u32::try_from(frame.data_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX);
+        let Ok(more) = ROOM.try_acquire_many(bytes) else {
+            self.found_no_room = true;
+            return Err(io::ErrorKind::OutOfMemory.into());
+        };
+        match &mut self.held {
+            Some(held) => held.merge(more),
+            None => self.held = Some(more),
+        }
+        Ok(frame)
+    }
+}

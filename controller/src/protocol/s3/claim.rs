@@ -1,0 +1,188 @@
+//! Which key a request says it is signed with. s3s verifies the signature, and this checks what s3s leaves out.
+
+use std::collections::BTreeMap;
+
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use s3s::S3Result;
+
+use super::error;
+use crate::services::s3::limits::PRESIGNED_LIFE;
+
+/// The parameters of a presigned URL that are not headers.
+const OF_SIGNATURE: [&str; 6] = [
+    "x-amz-algorithm",
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-signature",
+    "x-amz-signedheaders",
+];
+
+/// The unverified origin of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) access_key_id: String,
+    /// Signature Version 2 has none.
+    pub(super) region: Option<String>,
+    form: Form,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Form {
+    Header {
+        signed: String,
+    },
+    Presigned {
+        signed: String,
+        life_s: Option<u64>,
+    },
+    /// Signature Version 2, which boto3 and the AWS CLI v1 use for presigned URLs by default. It covers all x-amz-* headers.
+    Legacy {
+        expires_unix_s: Option<i64>,
+    },
+}
+
+fn parameters(uri: &Uri) -> BTreeMap<String, String> {
+    form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect()
+}
+
+// === impl Claim ===
+
+impl Claim {
+    /// `None` unless the request is signed for S3. The forms take precedence as in s3s.
+    pub(super) fn of(uri: &Uri, headers: &HeaderMap) -> Option<Self> {
+        let query = parameters(uri);
+        if query.contains_key("Signature") {
+            let access_key_id =
+                query.get("AWSAccessKeyId").filter(|_| !query.contains_key("SignatureVersion"))?;
+            let form = Form::Legacy { expires_unix_s: query.get("Expires")?.parse().ok() };
+            return Some(Self { access_key_id: access_key_id.clone(), region: None, form });
+        }
+        if query.contains_key("X-Amz-Signature") {
+            let signed = query.get("X-Amz-SignedHeaders").cloned().unwrap_or_default();
+            let life_s = query.get("X-Amz-Expires").and_then(|seconds| seconds.parse().ok());
+            return Self::scoped(query.get("X-Amz-Credential")?, Form::Presigned { signed, life_s });
+        }
+        let fields = headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("AWS4-HMAC-SHA256")?;
+        let field = |name: &str| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
+        let signed = field("SignedHeaders=").unwrap_or_default().to_owned();
+        Self::scoped(field("Credential=")?, Form::Header { signed })
+    }
+
+    fn scoped(credential: &str, form: Form) -> Option<Self> {
+        let [key, _, region, "s3", _] = credential.split('/').collect::<Vec<_>>()[..] else { return None };
+        Some(Self { access_key_id: key.to_owned(), region: Some(region.to_owned()), form })
+    }
+
+    /// Rejects what the signature would not cover, and turns the x-amz-* parameters of a presigned URL into headers.
+    pub(super) fn prepare(&self, request: &mut Parts, now_unix_ms: i64) -> S3Result<()> {
+        let content_type =
+            request.headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes().to_ascii_lowercase());
+        // s3s would read such a body into memory before it checks anything.
+        if request.method == Method::POST
+            && content_type.is_some_and(|it| it.starts_with(b"multipart/form-data"))
+        {
+            return Err(error::not_implemented(
+                "Uploads from HTML forms are not supported. Use a presigned PUT.",
+            ));
+        }
+        if let Form::Header { signed } | Form::Presigned { signed, .. } = &self.form {
+            check_signed(signed, &request.headers)?;
+        }
+        let life_s = match self.form {
+            Form::Header { .. } => return Ok(()),
+            Form::Presigned { life_s, .. } => life_s,
+            // The signer's clock may be a little ahead.
+            Form::Legacy { expires_unix_s } => {
+                let left = |at: i64| at.saturating_sub(now_unix_ms / 1_000 + crate::protocol::sigv4::SKEW_S);
+                expires_unix_s.map(|at| left(at).max(0).unsigned_abs())
+            }
+        };
+        if life_s.is_none_or(|seconds| seconds > PRESIGNED_LIFE.as_secs()) {
+            return Err(error::new(
+                "AuthorizationQueryParametersError",
+                "A presigned URL must expire within 7 days.",
+            ));
+        }
+        lift_parameters(request)
+    }
+}
+
+/// Whoever holds a presigned PUT could otherwise add x-amz-copy-source, and read all that the signer can.
+fn check_signed(signed: &str, headers: &HeaderMap) -> S3Result<()> {
+    let names = headers.keys().map(HeaderName::as_str);
+    let names = names.filter(|name| name.starts_with("x-amz-") && *name != "x-amz-content-sha256");
+    match names.chain(["host"]).find(|name| !signed.split(';').any(|signed| signed == *name)) {
+        Some(name) => {
+            Err(error::denied(format!("The header {name} is present in the request but was not signed.")))
+        }
+        None => Ok(()),
+    }
+}
+
+fn lift_parameters(request: &mut Parts) -> S3Result<()> {
+    for (name, value) in parameters(&request.uri) {
+        let name = name.to_ascii_lowercase();
+        // The JavaScript SDK adds the checksum and hash of an empty body, because it does not know the real one.
+        let is_of_body = name.contains("checksum") || name == "x-amz-content-sha256";
+        if name.starts_with("x-amz-") && !OF_SIGNATURE.contains(&name.as_str()) && !is_of_body {
+            let header = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
+            let (name, value) =
+                header.ok_or_else(|| error::invalid("An x-amz-* parameter is not a valid header."))?;
+            request.headers.insert(name, value);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const PRESIGNED: &str = "/b/k?X-Amz-Credential=KEY%2F20260101%2Feu-west-1%2Fs3%2Faws4_request&X-Amz-Signature=0\
+                             &X-Amz-SignedHeaders=host&X-Amz-Security-Token=a%2Bb&X-Amz-Expires=";
+
+    fn prepared(uri: &str, headers: &[(&str, &str)]) -> Option<Result<Parts, String>> {
+        let request = headers
+            .iter()
+            .fold(http::Request::put(uri), |request, (name, value)| request.header(*name, *value));
+        let (mut request, ()) = request.body(()).ok()?.into_parts();
+        let result = Claim::of(&request.uri, &request.headers)?.prepare(&mut request, 1_000_000);
+        Some(result.map(|()| request).map_err(|error| error.code().as_str().to_owned()))
+    }
+
+    #[test]
+    fn only_signatures_for_s3_are_claims() {
+        let signed = |service| {
+            let value = format!(
+                "AWS4-HMAC-SHA256 Credential=K/20260101/r/{service}/aws4_request, SignedHeaders=host"
+            );
+            prepared("/", &[("authorization", &value)]).is_some()
+        };
+        assert!(signed("s3") && !signed("ecs"));
+        assert!(prepared("/console/?Signature=1", &[]).is_none());
+    }
+
+    #[test]
+    fn a_presigned_url_takes_no_unsigned_headers_and_lasts_a_week_at_most() {
+        let request = prepared(&format!("{PRESIGNED}604800"), &[]).unwrap().unwrap();
+        assert_eq!(request.headers["x-amz-security-token"], "a+b");
+        let copy = prepared(&format!("{PRESIGNED}60"), &[("x-amz-copy-source", "other/key")]);
+        assert_eq!(copy.unwrap().unwrap_err(), "AccessDenied");
+        for uri in [&format!("{PRESIGNED}604801"), "/b/k?AWSAccessKeyId=K&Signature=0&Expires=700000"] {
+            assert_eq!(prepared(uri, &[]).unwrap().unwrap_err(), "AuthorizationQueryParametersError");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_query_or_authorization_panics(query in "[!$-;=?-~]{0,40}", rest in "[ -~]{0,60}", expires: i64) {
+            prepared(&format!("{PRESIGNED}{query}"), &[]);
+            prepared(&format!("/?AWSAccessKeyId=K&Signature=0&Expires={expires}&x-amz-{query}"), &[]);
+            prepared("/", &[("authorization", &format!("AWS4-HMAC-SHA256 Credential={rest}"))]);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Rejects, for all operations alike, what a verified request asks for and would not get.
+
+use std::sync::atomic::Ordering;
+
+use s3s::S3Result;
+use s3s::access::{S3Access, S3AccessContext};
+
+use super::{Exchange, Service, convert, error, operations};
+
+/// Headers by the start of their names, and what they ask for.
+const UNSUPPORTED: [(&str, &str); 9] = [
+    ("x-amz-copy-source-server-side-encryption", "Encryption with a customer's key"),
+    ("x-amz-grant-", "An ACL grant"),
+    ("x-amz-if-match-", "A condition on size or time"),
+    ("x-amz-mfa", "MFA"),
+    ("x-amz-object-lock-", "Object Lock"),
+    ("x-amz-server-side-encryption-aws-kms", "KMS"),
+    ("x-amz-server-side-encryption-c", "Encryption with a customer's key or context"),
+    ("x-amz-website-", "Website hosting"),
+    ("x-amz-write-offset", "Appending to an object"),
+];
+
+/// s3s takes a request for a subresource that it does not know as one of these, which would destroy data.
+const WITHOUT_SUBRESOURCE: [&str; 5] =
+    ["CopyObject", "CreateBucket", "DeleteBucket", "DeleteObject", "PutObject"];
+
+/// What their queries may have besides x-amz-* parameters.
+const PARAMETERS: [&str; 7] =
+    ["awsaccesskeyid", "content-md5", "content-type", "expires", "signature", "versionid", "x-id"];
+
+/// What a URL with Signature Version 2 can do. It does not sign every subresource, so its holder could add one.
+const LEGACY: [&str; 5] = ["DeleteObject", "GetObject", "HeadObject", "PutObject", "UploadPart"];
+
+#[tonic::async_trait]
+impl S3Access for Service {
+    async fn check(&self, context: &mut S3AccessContext<'_>) -> S3Result<()> {
+        // The claimed key is the only one that s3s knows.
+        context.credentials().ok_or_else(|| error::denied("The request is not signed."))?;
+        self.0.is_verified.store(true, Ordering::Release);
+        if self.0.region.is_none() {
+            let text = format!("The region is wrong; expecting one of: {}.", self.0.endpoint.regions.names());
+            return Err(error::new("AuthorizationHeaderMalformed", text));
+        }
+        let operation = context.s3_op().name();
+        if !operations::is_served(operation) {
+            let text =
+                format!("{operation} is not supported. Berth has the part of S3 that deployment tools need.");
+            return Err(error::not_implemented(text));
+        }
+        if self.0.is_legacy && !LEGACY.contains(&operation) {
+            return Err(error::denied(format!("{operation} requires Signature Version 4.")));
+        }
+        check_query(operation, context.uri().query().unwrap_or_default())?;
+        self.0.headers.keys().try_for_each(|name| self.0.check_header(name.as_str()))
+    }
+}
+
+fn check_query(operation: &str, query: &str) -> S3Result<()> {
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let name = name.to_ascii_lowercase();
+        if name == "versionid" {
+            convert::check_version(Some(&value))?;
+        }
+        let is_known = name.starts_with("x-amz-") || PARAMETERS.contains(&name.as_str());
+        if !is_known && WITHOUT_SUBRESOURCE.contains(&operation) {
+            return Err(error::not_implemented(format!("The subresource {name:?} is not supported.")));
+        }
+    }
+    Ok(())
+}
+
+// === impl Exchange ===
+
+impl Exchange {
+    fn check_header(&self, name: &str) -> S3Result<()> {
+        let value = self.header(name).unwrap_or_default();
+        let is_checksum =
+            |name: &str| convert::ALGORITHMS.iter().any(|it| convert::checksum_header(it) == name);
+        let unsupported = match name {
+            "x-amz-expected-bucket-owner" | "x-amz-source-expected-bucket-owner"
+                if value != self.account() =>
+            {
+                return Err(error::denied("The bucket belongs to another account than the expected one."));
+            }
+            "x-amz-bucket-object-lock-enabled" => value.eq_ignore_ascii_case("true").then_some("Object Lock"),
+            "x-amz-storage-class" => (value != "STANDARD").then_some("A storage class other than STANDARD"),
+            "x-amz-checksum-algorithm" | "x-amz-checksum-mode" | "x-amz-checksum-type" => None,
+            "x-amz-trailer" => (!is_checksum(&value.to_ascii_lowercase())).then_some("This trailer"),
+            _ if name.starts_with("x-amz-checksum-") => {
+                (!is_checksum(name)).then_some("This checksum algorithm")
+            }
+            _ => UNSUPPORTED.iter().find(|(start, _)| name.starts_with(start)).map(|(_, what)| *what),
+        };
+        unsupported
+            .map_or(Ok(()), |what| Err(error::not_implemented(format!("{what} is not supported ({name})."))))
+    }
+}

@@ -1,0 +1,304 @@
+//! The settings of a bucket that can be changed.
+
+use berth_proto::s3::v1 as pb;
+use s3s::{S3Result, dto};
+
+use super::{Exchange, convert, error};
+
+/// What Terraform waits to read back. It has no effect, because there are no transitions.
+const MINIMUM_OBJECT_SIZE: &str = "all_storage_classes_128K";
+
+/// Defines operations that delete a setting.
+macro_rules! deletions {
+    ($($function:ident($input:ident) -> $output:ident = $method:literal;)+) => {
+        $(pub(super) async fn $function(exchange: &Exchange, input: dto::$input) -> S3Result<dto::$output> {
+            exchange.change(concat!("Buckets/", $method), &pb::BucketRequest { bucket_name: input.bucket }).await
+        })+
+    };
+}
+
+deletions! {
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = "DeleteBucketEncryption";
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = "DeleteBucketLifecycle";
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput) -> DeleteBucketOwnershipControlsOutput =
+        "DeleteBucketOwnershipControls";
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = "DeleteBucketPolicy";
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = "DeleteBucketTagging";
+    delete_public_access_block(DeletePublicAccessBlockInput) -> DeletePublicAccessBlockOutput =
+        "DeleteBucketPublicAccessBlock";
+}
+
+pub(super) async fn get_bucket_encryption(
+    exchange: &Exchange,
+    input: dto::GetBucketEncryptionInput,
+) -> S3Result<dto::GetBucketEncryptionOutput> {
+    let default =
+        dto::ServerSideEncryptionByDefault { sse_algorithm: convert::encryption(), kms_master_key_id: None };
+    let rule = dto::ServerSideEncryptionRule {
+        apply_server_side_encryption_by_default: Some(default),
+        bucket_key_enabled: Some(exchange.setting(input.bucket, "encryption").await?.bucket_key_enabled),
+    };
+    let configuration = dto::ServerSideEncryptionConfiguration { rules: vec![rule] };
+    Ok(dto::GetBucketEncryptionOutput { server_side_encryption_configuration: Some(configuration) })
+}
+
+pub(super) async fn put_bucket_encryption(
+    exchange: &Exchange,
+    input: dto::PutBucketEncryptionInput,
+) -> S3Result<dto::PutBucketEncryptionOutput> {
+    let rules = input.server_side_encryption_configuration.rules;
+    let is_own = |default: &dto::ServerSideEncryptionByDefault| {
+        default.sse_algorithm == convert::encryption()
+            && default.kms_master_key_id.as_ref().is_none_or(String::is_empty)
+    };
+    if !rules.iter().filter_map(|rule| rule.apply_server_side_encryption_by_default.as_ref()).all(is_own) {
+        return Err(error::not_implemented("KMS is not supported. Every object is encrypted with AES256."));
+    }
+    let bucket_key_enabled = rules.iter().any(|rule| rule.bucket_key_enabled == Some(true));
+    let settings = pb::BucketSettings { bucket_key_enabled, ..Default::default() };
+    exchange.configure("PutBucketEncryption", input.bucket, settings).await
+}
+
+pub(super) async fn get_bucket_lifecycle_configuration(
+    exchange: &Exchange,
+    input: dto::GetBucketLifecycleConfigurationInput,
+) -> S3Result<dto::GetBucketLifecycleConfigurationOutput> {
+    let rules = exchange.setting(input.bucket, "lifecycle").await?.lifecycle_rules;
+    if rules.is_empty() {
+        return Err(error::new("NoSuchLifecycleConfiguration", "The lifecycle configuration does not exist"));
+    }
+    Ok(dto::GetBucketLifecycleConfigurationOutput {
+        rules: Some(rules.into_iter().map(rule_element).collect()),
+        transition_default_minimum_object_size: Some(MINIMUM_OBJECT_SIZE.to_owned().into()),
+    })
+}
+
+pub(super) async fn put_bucket_lifecycle_configuration(
+    exchange: &Exchange,
+    input: dto::PutBucketLifecycleConfigurationInput,
+) -> S3Result<dto::PutBucketLifecycleConfigurationOutput> {
+    let size = input.transition_default_minimum_object_size;
+    if size.is_some_and(|size| size.as_str() != MINIMUM_OBJECT_SIZE) {
+        return Err(error::not_implemented("Lifecycle transitions are not supported."));
+    }
+    let rules = input.lifecycle_configuration.unwrap_or_default().rules.into_iter().map(rule);
+    let settings =
+        pb::BucketSettings { lifecycle_rules: rules.collect::<S3Result<_>>()?, ..Default::default() };
+    exchange.configure::<()>("PutBucketLifecycle", input.bucket, settings).await?;
+    let transition_default_minimum_object_size = Some(MINIMUM_OBJECT_SIZE.to_owned().into());
+    Ok(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size })
+}
+
+pub(super) async fn get_bucket_ownership_controls(
+    exchange: &Exchange,
+    input: dto::GetBucketOwnershipControlsInput,
+) -> S3Result<dto::GetBucketOwnershipControlsOutput> {
+    let ownership = exchange.setting(input.bucket, "ownershipControls").await?.object_ownership;
+    if ownership.is_empty() {
+        return Err(error::new(
+            "OwnershipControlsNotFoundError",
+            "The bucket ownership controls were not found",
+        ));
+    }
+    let rules = vec![dto::OwnershipControlsRule { object_ownership: ownership.into() }];
+    Ok(dto::GetBucketOwnershipControlsOutput { ownership_controls: Some(dto::OwnershipControls { rules }) })
+}
+
+pub(super) async fn put_bucket_ownership_controls(
+    exchange: &Exchange,
+    input: dto::PutBucketOwnershipControlsInput,
+) -> S3Result<dto::PutBucketOwnershipControlsOutput> {
+    let [rule] = &input.ownership_controls.rules[..] else {
+        return Err(error::new("MalformedXML", "Ownership controls have exactly one rule."));
+    };
+    let object_ownership = rule.object_ownership.as_str().to_owned();
+    let settings = pb::BucketSettings { object_ownership, ..Default::default() };
+    exchange.configure("PutBucketOwnershipControls", input.bucket, settings).await
+}
+
+pub(super) async fn get_bucket_policy(
+    exchange: &Exchange,
+    input: dto::GetBucketPolicyInput,
+) -> S3Result<dto::GetBucketPolicyOutput> {
+    let policy = exchange.setting(input.bucket, "policy").await?.policy;
+    if policy.is_empty() {
+        return Err(error::new("NoSuchBucketPolicy", "The bucket policy does not exist"));
+    }
+    Ok(dto::GetBucketPolicyOutput { policy: Some(policy) })
+}
+
+pub(super) async fn get_bucket_policy_status(
+    exchange: &Exchange,
+    input: dto::GetBucketPolicyStatusInput,
+) -> S3Result<dto::GetBucketPolicyStatusOutput> {
+    let is_public = Some(exchange.setting(input.bucket, "policyStatus").await?.is_public);
+    Ok(dto::GetBucketPolicyStatusOutput { policy_status: Some(dto::PolicyStatus { is_public }) })
+}
+
+pub(super) async fn put_bucket_policy(
+    exchange: &Exchange,
+    input: dto::PutBucketPolicyInput,
+) -> S3Result<dto::PutBucketPolicyOutput> {
+    let settings = pb::BucketSettings { policy: input.policy, ..Default::default() };
+    exchange.configure("PutBucketPolicy", input.bucket, settings).await
+}
+
+pub(super) async fn get_public_access_block(
+    exchange: &Exchange,
+    input: dto::GetPublicAccessBlockInput,
+) -> S3Result<dto::GetPublicAccessBlockOutput> {
+    let missing = || {
+        error::new(
+            "NoSuchPublicAccessBlockConfiguration",
+            "The public access block configuration was not found",
+        )
+    };
+    let block =
+        exchange.setting(input.bucket, "publicAccessBlock").await?.public_access_block.ok_or_else(missing)?;
+    let configuration = dto::PublicAccessBlockConfiguration {
+        block_public_acls: Some(block.block_public_acls),
+        block_public_policy: Some(block.block_public_policy),
+        ignore_public_acls: Some(block.ignore_public_acls),
+        restrict_public_buckets: Some(block.restrict_public_buckets),
+    };
+    Ok(dto::GetPublicAccessBlockOutput { public_access_block_configuration: Some(configuration) })
+}
+
+pub(super) async fn put_public_access_block(
+    exchange: &Exchange,
+    input: dto::PutPublicAccessBlockInput,
+) -> S3Result<dto::PutPublicAccessBlockOutput> {
+    let given = input.public_access_block_configuration;
+    let block = pb::PublicAccessBlock {
+        block_public_acls: given.block_public_acls.unwrap_or_default(),
+        block_public_policy: given.block_public_policy.unwrap_or_default(),
+        ignore_public_acls: given.ignore_public_acls.unwrap_or_default(),
+        restrict_public_buckets: given.restrict_public_buckets.unwrap_or_default(),
+    };
+    let settings = pb::BucketSettings { public_access_block: Some(block), ..Default::default() };
+    exchange.configure("PutBucketPublicAccessBlock", input.bucket, settings).await
+}
+
+pub(super) async fn get_bucket_tagging(
+    exchange: &Exchange,
+    input: dto::GetBucketTaggingInput,
+) -> S3Result<dto::GetBucketTaggingOutput> {
+    let tags = exchange.setting(input.bucket, "tagging").await?.tags;
+    if tags.is_empty() {
+        return Err(error::new("NoSuchTagSet", "The TagSet does not exist"));
+    }
+    Ok(dto::GetBucketTaggingOutput { tag_set: convert::tag_set(tags) })
+}
+
+pub(super) async fn put_bucket_tagging(
+    exchange: &Exchange,
+    input: dto::PutBucketTaggingInput,
+) -> S3Result<dto::PutBucketTaggingOutput> {
+    let settings = pb::BucketSettings { tags: convert::tags(input.tagging)?, ..Default::default() };
+    exchange.configure("PutBucketTagging", input.bucket, settings).await
+}
+
+pub(super) async fn get_bucket_versioning(
+    exchange: &Exchange,
+    input: dto::GetBucketVersioningInput,
+) -> S3Result<dto::GetBucketVersioningOutput> {
+    let status = exchange.setting(input.bucket, "versioning").await?.versioning;
+    Ok(dto::GetBucketVersioningOutput {
+        status: (!status.is_empty()).then(|| status.into()),
+        mfa_delete: None,
+    })
+}
+
+pub(super) async fn put_bucket_versioning(
+    exchange: &Exchange,
+    input: dto::PutBucketVersioningInput,
+) -> S3Result<dto::PutBucketVersioningOutput> {
+    let given = input.versioning_configuration;
+    if given.mfa_delete.is_some_and(|status| status.as_str() != dto::MFADelete::DISABLED) {
+        return Err(error::not_implemented("MFA delete is not supported."));
+    }
+    let versioning = given.status.map(|status| status.as_str().to_owned()).unwrap_or_default();
+    let settings = pb::BucketSettings { versioning, ..Default::default() };
+    exchange.configure("PutBucketVersioning", input.bucket, settings).await
+}
+
+fn rule(given: dto::LifecycleRule) -> S3Result<pb::LifecycleRule> {
+    let (filter, expiration) = (given.filter.unwrap_or_default(), given.expiration.unwrap_or_default());
+    let has_transitions = given.transitions.is_some_and(|all| !all.is_empty())
+        || given.noncurrent_version_transitions.is_some_and(|all| !all.is_empty());
+    let has_size = filter.object_size_greater_than.is_some() || filter.object_size_less_than.is_some();
+    if has_transitions
+        || has_size
+        || filter.and.is_some()
+        || filter.tag.is_some()
+        || expiration.date.is_some()
+    {
+        return Err(error::not_implemented(
+            "A lifecycle rule can only select by prefix and expire after a number of days.",
+        ));
+    }
+    let enabled = given.status.as_str() == dto::ExpirationStatus::ENABLED;
+    if !enabled && given.status.as_str() != dto::ExpirationStatus::DISABLED {
+        return Err(error::new(
+            "MalformedXML",
+            "The status of a lifecycle rule must be Enabled or Disabled.",
+        ));
+    }
+    if given.prefix.is_some() && filter.prefix.is_some() {
+        return Err(error::new("MalformedXML", "A lifecycle rule cannot have both a prefix and a filter."));
+    }
+    let noncurrent = given.noncurrent_version_expiration.unwrap_or_default();
+    Ok(pb::LifecycleRule {
+        id: given.id.unwrap_or_default(),
+        enabled,
+        is_legacy_prefix: given.prefix.is_some(),
+        prefix: given.prefix.or(filter.prefix).unwrap_or_default(),
+        expiration_days: expiration.days,
+        abort_incomplete_upload_days: given
+            .abort_incomplete_multipart_upload
+            .and_then(|it| it.days_after_initiation),
+        noncurrent_days: noncurrent.noncurrent_days,
+        newer_noncurrent_versions: noncurrent.newer_noncurrent_versions,
+        expired_object_delete_marker: expiration.expired_object_delete_marker,
+    })
+}
+
+fn rule_element(rule: pb::LifecycleRule) -> dto::LifecycleRule {
+    let pb::LifecycleRule { expiration_days: days, expired_object_delete_marker, .. } = rule;
+    let pb::LifecycleRule { noncurrent_days, newer_noncurrent_versions, .. } = rule;
+    let expiration = dto::LifecycleExpiration { date: None, days, expired_object_delete_marker };
+    let noncurrent = dto::NoncurrentVersionExpiration { newer_noncurrent_versions, noncurrent_days };
+    let abort = |days| dto::AbortIncompleteMultipartUpload { days_after_initiation: Some(days) };
+    let filter = dto::LifecycleRuleFilter { prefix: Some(rule.prefix.clone()), ..Default::default() };
+    let status = if rule.enabled { dto::ExpirationStatus::ENABLED } else { dto::ExpirationStatus::DISABLED };
+    dto::LifecycleRule {
+        id: Some(rule.id).filter(|id| !id.is_empty()),
+        status: dto::ExpirationStatus::from_static(status),
+        prefix: rule.is_legacy_prefix.then_some(rule.prefix),
+        filter: (!rule.is_legacy_prefix).then_some(filter),
+        expiration: (days.is_some() || expired_object_delete_marker.is_some()).then_some(expiration),
+        noncurrent_version_expiration: noncurrent_days.or(newer_noncurrent_versions).map(|_| noncurrent),
+        abort_incomplete_multipart_upload: rule.abort_incomplete_upload_days.map(abort),
+        noncurrent_version_transitions: None,
+        transitions: None,
+    }
+}
+
+// === impl Exchange ===
+
+impl Exchange {
+    pub(super) async fn setting(&self, bucket_name: String, setting: &str) -> S3Result<pb::BucketSettings> {
+        let request = pb::GetBucketSettingRequest { bucket_name, setting: setting.to_owned() };
+        self.call("Buckets/GetBucketSetting", &request).await
+    }
+
+    pub(super) async fn configure<A: Default>(
+        &self,
+        method: &str,
+        bucket_name: String,
+        settings: pb::BucketSettings,
+    ) -> S3Result<A> {
+        let request = pb::PutBucketSettingRequest { bucket_name, settings: Some(settings) };
+        self.change(&format!("Buckets/{method}"), &request).await
+    }
+}

@@ -1,0 +1,235 @@
+//! The handlers of S3's objects and multipart uploads.
+//!
+//! No message names a blob or a key of the cipher. Bytes are stored after the request is authorised and checked, and
+//! before the command that names them is proposed.
+
+use std::collections::BTreeMap;
+
+use berth_model::s3::validate::{list, object, upload};
+use berth_model::s3::{Object, seal_of};
+use berth_model::state::State;
+use berth_model::validate::Admission;
+use berth_proto::s3::v1 as pb;
+use futures::{StreamExt as _, TryStreamExt as _};
+use pb::objects_server::Objects;
+use tonic::{Request, Response};
+
+use self::cipher::DataKey;
+use self::content::Source;
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Done, Handlers};
+
+mod bucket;
+mod checksum;
+mod cipher;
+mod content;
+pub(super) mod definition;
+pub(crate) mod limits;
+mod permissions;
+mod reconcile;
+
+pub(crate) use berth_model::s3::validate::{ALGORITHMS, HEADERS};
+pub(crate) use content::{Incoming, Transfer};
+
+impl Objects for Handlers {
+    async fn put_object(&self, mut request: Request<pb::PutObjectRequest>) -> Answer<pb::Object> {
+        let (shared, transfer) = (self.shared(), Transfer::of(&request));
+        let put = request.get_mut();
+        let incoming = Incoming::of(transfer, put.content.as_mut());
+        let view = shared.linearized_view(None).await?;
+        object::check_put(put, incoming.size, &view).map_err(Error::from)?;
+        // A slow upload must not hold on to an old state.
+        drop(view);
+        let key = DataKey::generate(&shared.parts.entropy);
+        let stored = shared.store_part(incoming, &put.content.clone().unwrap_or_default(), &key).await?;
+        let commit = |put: &pb::PutObjectRequest, view: &State, admission: &mut Admission| {
+            let sealed = shared.seal(&seal_of(&put.bucket_name, &put.key), key.text());
+            object::put(put, (stored.clone(), sealed), view, admission.now)
+        };
+        self.change(request, commit, |object, _| Ok(object)).await
+    }
+
+    async fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> Answer<pb::Object> {
+        let shared = self.shared();
+        let copy = |copy: &pb::CopyObjectRequest, view: &State, admission: &mut Admission| {
+            let reseal = |source: &pb::CopySource, original: &Object| {
+                let key = shared.unseal(&seal_of(&source.bucket_name, &source.key), &original.sealed_key)?;
+                Ok(shared.seal(&seal_of(&copy.bucket_name, &copy.key), &key))
+            };
+            object::copy(copy, reseal, view, admission.now)
+        };
+        self.change(request, copy, |object, _| Ok(object)).await
+    }
+
+    async fn get_object(&self, request: Request<pb::GetObjectRequest>) -> Answer<pb::GetObjectResponse> {
+        let (shared, get) = (self.shared(), request.get_ref());
+        let view = shared.linearized_view(None).await?;
+        let object::Selection { object, head, bytes } = object::select(get, &view).map_err(Error::from)?;
+        let source = Source::of(&get.bucket_name, &get.key, object);
+        let body = match Transfer::of(&request) {
+            Some(transfer) => {
+                transfer.send(shared.open_object(source, bytes).await?);
+                Vec::new()
+            }
+            None => shared.collect_object(source, bytes, limits::INLINE_BYTES).await?,
+        };
+        Ok(Response::new(pb::GetObjectResponse { head: Some(head), body }))
+    }
+
+    async fn head_object(&self, request: Request<pb::GetObjectRequest>) -> Answer<pb::HeadObjectResponse> {
+        self.read(request, |request, view| Ok(object::select(request, view)?.head)).await
+    }
+
+    async fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> Answer<pb::Changed> {
+        let delete = |request: &pb::DeleteObjectRequest, view: &State, _: &mut Admission| {
+            let keys = std::slice::from_ref(&request.key);
+            object::delete(&request.bucket_name, keys, request.if_match.as_deref(), view)
+        };
+        self.decide(request, delete, |_| Ok(pb::Changed {})).await
+    }
+
+    async fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> Answer<pb::Changed> {
+        let delete = |request: &pb::DeleteObjectsRequest, view: &State, _: &mut Admission| {
+            object::delete(&request.bucket_name, &request.keys, None, view)
+        };
+        self.decide(request, delete, |_| Ok(pb::Changed {})).await
+    }
+
+    async fn list_objects(
+        &self,
+        request: Request<pb::ListObjectsRequest>,
+    ) -> Answer<pb::ListObjectsResponse> {
+        self.read(request, |request, view| list::objects(request, view)).await
+    }
+
+    async fn list_object_versions(
+        &self,
+        request: Request<pb::ListObjectsRequest>,
+    ) -> Answer<pb::ListObjectsResponse> {
+        self.list_objects(request).await
+    }
+
+    async fn get_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Answer<pb::ObjectTags> {
+        let tags = self.read(request, |request, view| {
+            let object = view.s3().bucket(&request.bucket_name)?.object(&request.key)?;
+            Ok(pb::ObjectTags { tags: object.attributes.tags.clone() })
+        });
+        tags.await
+    }
+
+    async fn put_object_tagging(&self, request: Request<pb::PutObjectTaggingRequest>) -> Answer<pb::Changed> {
+        let tag = |request: &pb::PutObjectTaggingRequest, view: &State, _: &mut Admission| {
+            object::tag(&request.bucket_name, &request.key, &request.tags, view)
+        };
+        self.change(request, tag, |(), _| Ok(pb::Changed {})).await
+    }
+
+    async fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Answer<pb::Changed> {
+        let untag = |request: &pb::ObjectRequest, view: &State, _: &mut Admission| {
+            object::tag(&request.bucket_name, &request.key, &BTreeMap::new(), view)
+        };
+        self.change(request, untag, |(), _| Ok(pb::Changed {})).await
+    }
+
+    async fn create_multipart_upload(
+        &self,
+        request: Request<pb::CreateMultipartUploadRequest>,
+    ) -> Answer<pb::Upload> {
+        let shared = self.shared();
+        let key = DataKey::generate(&shared.parts.entropy);
+        let create = |request: &pb::CreateMultipartUploadRequest, view: &State, admission: &mut Admission| {
+            let sealed = shared.seal(&seal_of(&request.bucket_name, &request.key), key.text());
+            upload::create(request, sealed, view, admission)
+        };
+        self.change(request, create, |upload, _| Ok(upload)).await
+    }
+
+    async fn upload_part(&self, mut request: Request<pb::UploadPartRequest>) -> Answer<pb::Part> {
+        let transfer = Transfer::of(&request);
+        let incoming = Incoming::of(transfer, request.get_mut().content.as_mut());
+        self.add_part(request, incoming).await
+    }
+
+    async fn upload_part_copy(&self, request: Request<pb::UploadPartCopyRequest>) -> Answer<pb::Part> {
+        let (shared, copy) = (self.shared(), request.get_ref());
+        let (view, from) = (shared.linearized_view(None).await?, copy.source.clone().unwrap_or_default());
+        let original = object::source(&from, &view).map_err(Error::from)?;
+        let bytes = copy.range.as_ref().map(|range| object::resolve(range, original.size()));
+        let bytes = bytes.transpose().map_err(Error::from)?.unwrap_or_else(|| 0..original.size());
+        let size = bytes.end - bytes.start;
+        let body = shared.open_object(Source::of(&from.bucket_name, &from.key, original), bytes).await?;
+        let body = body.map_err(|error| std::io::Error::other(error.to_string())).boxed();
+        let request = request.map(|copy| pb::UploadPartRequest {
+            upload: copy.upload,
+            part_number: copy.part_number,
+            content: None,
+        });
+        self.add_part(request, Incoming { body, size, trailer: None }).await
+    }
+
+    async fn complete_multipart_upload(
+        &self,
+        mut request: Request<pb::CompleteMultipartUploadRequest>,
+    ) -> Answer<pb::Object> {
+        let (shared, given) = (self.shared(), request.get_mut());
+        let (view, named) = (shared.linearized_view(None).await?, given.upload.clone().unwrap_or_default());
+        if let Some(checksum) = given.checksum.clone().filter(|_| upload::completed(&named, &view).is_none())
+        {
+            let found = upload::find(&named, &view).map_err(Error::from)?;
+            let parts = upload::listed(given, found).map_err(Error::from)?;
+            given.checksum = Some(shared.verify_upload(&named, found, &parts, checksum).await?);
+        }
+        let etag = checksum::multipart_etag(&given.parts);
+        let complete =
+            |request: &pb::CompleteMultipartUploadRequest, view: &State, admission: &mut Admission| {
+                upload::complete(request, &etag, view, admission.now)
+            };
+        self.decide(request, complete, |done: Done<pb::Object>| Ok(done.subject)).await
+    }
+
+    async fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> Answer<pb::Changed> {
+        let abort =
+            |request: &pb::UploadRequest, view: &State, _: &mut Admission| upload::abort(request, view);
+        self.change(request, abort, |(), _| Ok(pb::Changed {})).await
+    }
+
+    async fn list_parts(&self, request: Request<pb::UploadRequest>) -> Answer<pb::ListPartsResponse> {
+        self.read(request, |request, view| upload::parts(request, view)).await
+    }
+
+    async fn list_multipart_uploads(
+        &self,
+        request: Request<pb::BucketRequest>,
+    ) -> Answer<pb::ListMultipartUploadsResponse> {
+        self.read(request, |request, view| upload::list(request, view)).await
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    async fn add_part(
+        &self,
+        request: Request<pb::UploadPartRequest>,
+        incoming: Incoming,
+    ) -> Answer<pb::Part> {
+        let (shared, part) = (self.shared(), request.get_ref());
+        let (named, mut content) =
+            (part.upload.clone().unwrap_or_default(), part.content.clone().unwrap_or_default());
+        let key = {
+            let view = shared.linearized_view(None).await?;
+            let found = upload::check_part(&named, (part.part_number, incoming.size), Some(&content), &view);
+            let found = found.map_err(Error::from)?;
+            let algorithm = &found.request.checksum_algorithm;
+            if content.checksum.is_none() && !algorithm.is_empty() {
+                content.checksum = Some(pb::Checksum { algorithm: algorithm.clone(), value: String::new() });
+            }
+            shared.data_key(&seal_of(&named.bucket_name, &named.key), &found.sealed_key)?
+        };
+        let stored = shared.store_part(incoming, &content, &key).await?;
+        let commit = |part: &pb::UploadPartRequest, view: &State, _: &mut Admission| {
+            upload::put_part(&named, part.part_number, stored.clone(), view)
+        };
+        self.change(request, commit, |part, _| Ok(part)).await
+    }
+}

@@ -1,0 +1,282 @@
+//! Moves the bytes of objects into and out of the blob store: verified and encrypted on the way in, decrypted on the way out.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_stream::try_stream;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use berth_model::core::error::{ApiError, Exception, S3Error};
+use berth_model::core::wire::Wire;
+use berth_model::s3::{Object, Part, Upload, UploadedPart, seal_of};
+use berth_proto::s3::v1 as pb;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use s3s::crypto::{Checksum as _, Md5};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use tonic::Request;
+
+use super::checksum::{self, Hasher, mismatch};
+use super::cipher::{DataKey, sealed_range};
+use super::limits::{IDLE_TIMEOUT, SLOWEST_BYTES_PER_SECOND, UPLOADS_AT_ONCE};
+use crate::api::error::Error;
+use crate::api::handlers::Shared;
+use crate::error::Unavailable;
+use crate::store::blobs::{self, Blobs, ByteStream, Stored};
+
+/// An upload holds one of the API's concurrent calls while it lasts, so uploads must not be able to take all.
+static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_AT_ONCE);
+
+/// Carries streamed bytes beside the messages of an in-process call, in the request's extensions. Clones are the same.
+#[derive(Clone, Default)]
+pub(crate) struct Transfer(Arc<Mutex<(Option<Incoming>, Option<ByteStream>)>>);
+
+/// The bytes of a new object or part.
+pub(crate) struct Incoming {
+    /// An error of the kind `InvalidData` names the header that the bytes do not match.
+    pub(crate) body: ByteStream,
+    /// How many were announced.
+    pub(crate) size: u64,
+    /// Returns the checksum that followed the body, if one was announced.
+    pub(crate) trailer: Option<Box<dyn FnOnce() -> Option<String> + Send>>,
+}
+
+/// What is needed to read an object.
+pub(super) struct Source<'a> {
+    subject: String,
+    sealed_key: &'a [u8],
+    parts: &'a [Part],
+}
+
+/// The entity tag and the checksum of a body, or why it is rejected.
+type Verdict = Result<(String, Option<String>), ApiError>;
+
+/// Passes a body on and leaves its verdict. It ends with an error unless the body is as announced, so nothing is stored.
+fn verified(incoming: Incoming, expected: pb::Content, verdict: Arc<Mutex<Option<Verdict>>>) -> ByteStream {
+    let Incoming { mut body, size, trailer } = incoming;
+    let deadline = Instant::now() + IDLE_TIMEOUT + Duration::from_secs(size / SLOWEST_BYTES_PER_SECOND);
+    let failed = Arc::clone(&verdict);
+    let checked = try_stream! {
+        let checksum = expected.checksum.unwrap_or_default();
+        let (mut md5, mut hasher, mut received) = (Md5::new(), Hasher::new(&checksum.algorithm), 0);
+        while let Some(bytes) = next(&mut body, deadline).await? {
+            received += bytes.len() as u64;
+            require(received <= size, || incomplete("it is longer than announced"))?;
+            md5.update(&bytes);
+            hasher.update(&bytes);
+            yield bytes;
+        }
+        require(received == size, || incomplete("it is shorter than announced"))?;
+        let (md5, computed) = (md5.finalize(), hasher.finish());
+        let is_same = expected.content_md5.is_empty() || expected.content_md5 == STANDARD.encode(md5);
+        require(is_same, || mismatch("Content-MD5"))?;
+        let trailing = trailer.map(|read| read().ok_or_else(|| incomplete("its checksum trailer is missing")));
+        let given = [Some(checksum.value).filter(|value| !value.is_empty()), trailing.transpose()?];
+        require(given.iter().all(|it| it.is_none() || *it == computed), || mismatch(&checksum.algorithm))?;
+        *verdict.lock() = Some(Ok((checksum::etag(md5), computed)));
+    };
+    let noted = checked.map_err(move |error: ApiError| {
+        *failed.lock() = Some(Err(error.clone()));
+        io::Error::other(error)
+    });
+    noted.boxed()
+}
+
+async fn next(body: &mut ByteStream, deadline: Instant) -> Result<Option<Bytes>, ApiError> {
+    let next = timeout_at(deadline.min(Instant::now() + IDLE_TIMEOUT), body.try_next()).await;
+    let next = next.map_err(|_| incomplete("it arrived too slowly"))?;
+    next.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => mismatch(&error.to_string()),
+        _ => incomplete(&error.to_string()),
+    })
+}
+
+fn require(holds: bool, error: impl FnOnce() -> ApiError) -> Result<(), ApiError> {
+    if holds { Ok(()) } else { Err(error()) }
+}
+
+fn incomplete(cause: &str) -> ApiError {
+    ApiError::new(S3Error::IncompleteBody.into(), format!("The body was not stored: {cause}."))
+}
+
+fn not_stored(error: &blobs::Error) -> Error {
+    match error {
+        blobs::Error::Full => {
+            let text = "The blob store is full. Delete objects or images, or give it more space.";
+            ApiError::new(S3Error::InsufficientStorage.into(), text).into()
+        }
+        blobs::Error::TooLarge { .. } => {
+            ApiError::new(S3Error::EntityTooLarge.into(), error.to_string()).into()
+        }
+        blobs::Error::TooManyUploads => too_many().into(),
+        other => Unavailable(format!("the object cannot be stored: {other}")).into(),
+    }
+}
+
+fn too_many() -> ApiError {
+    ApiError::new(Exception::Throttling, "Rate exceeded: too many concurrent uploads.")
+}
+
+fn unreadable(cause: impl std::fmt::Display) -> Error {
+    Unavailable(format!("the object cannot be read: {cause}")).into()
+}
+
+async fn open_part(blobs: Blobs, key: DataKey, part: Part, bytes: Range<u64>) -> io::Result<ByteStream> {
+    let stored = Stored { digest: part.blob.clone(), size: part.blob_size };
+    let sealed = blobs.read(&stored, sealed_range(&part, &bytes)).await.map_err(io::Error::other)?;
+    Ok(key.decrypt(&part, bytes, sealed))
+}
+
+// === impl Shared ===
+
+impl Shared {
+    /// The content of a small object, such as an environment file. The caller has checked that it may be read.
+    pub(crate) async fn object_text(
+        &self,
+        (bucket, key): (&str, &str),
+        object: &Object,
+        limit: usize,
+    ) -> Result<String, Error> {
+        let bytes = self.collect_object(Source::of(bucket, key, object), 0..object.size(), limit).await?;
+        Ok(String::from_utf8(bytes).map_err(|_| ApiError::invalid("The object is not UTF-8 text."))?)
+    }
+
+    pub(super) fn data_key(&self, subject: &str, sealed: &[u8]) -> Result<DataKey, Error> {
+        DataKey::parse(self.unseal(subject, sealed)?).ok_or_else(|| unreadable("its data key is not valid"))
+    }
+
+    /// Stores a body durably, if it matches `expected`.
+    pub(super) async fn store_part(
+        &self,
+        incoming: Incoming,
+        expected: &pb::Content,
+        key: &DataKey,
+    ) -> Result<UploadedPart, Error> {
+        let _running = UPLOADS.try_acquire().map_err(|_| too_many())?;
+        let (size, verdict, mut salt) = (incoming.size, Arc::default(), [0; 8]);
+        self.parts.entropy.fill(&mut salt);
+        let salt = u64::from_be_bytes(salt);
+        let sealed = key.clone().encrypt(salt, verified(incoming, expected.clone(), Arc::clone(&verdict)));
+        let stored = Box::pin(self.parts.blobs.put(sealed, None)).await;
+        let verdict = verdict.lock().take().transpose()?;
+        let stored = stored.map_err(|error| not_stored(&error))?;
+        let (etag, value) = verdict.ok_or_else(|| incomplete("it was not read to its end"))?;
+        let checksum =
+            expected.checksum.clone().zip(value).map(|(given, value)| pb::Checksum { value, ..given });
+        let part = Part { size, blob: stored.digest, blob_size: stored.size, salt };
+        Ok(UploadedPart { part, etag, checksum: checksum.map(Wire::new), stored_at: self.now() })
+    }
+
+    /// Streams a range of an object. Its first blob is opened now, so that a missing one is an error of the request.
+    pub(super) async fn open_object(
+        &self,
+        source: Source<'_>,
+        bytes: Range<u64>,
+    ) -> Result<ByteStream, Error> {
+        let (key, blobs) = (self.data_key(&source.subject, source.sealed_key)?, self.parts.blobs.clone());
+        let (mut pieces, mut start) = (Vec::new(), 0);
+        for part in source.parts {
+            let within = bytes.start.saturating_sub(start)..bytes.end.saturating_sub(start).min(part.size);
+            pieces.extend((!within.is_empty()).then(|| (part.clone(), within)));
+            start += part.size;
+        }
+        let open =
+            move |(part, within): (Part, Range<u64>)| open_part(blobs.clone(), key.clone(), part, within);
+        let mut parts = stream::iter(pieces).then(open).boxed();
+        let first = parts.try_next().await.map_err(unreadable)?;
+        Ok(stream::iter(first).flatten().chain(parts.try_flatten()).boxed())
+    }
+
+    pub(super) async fn collect_object(
+        &self,
+        source: Source<'_>,
+        bytes: Range<u64>,
+        limit: usize,
+    ) -> Result<Vec<u8>, Error> {
+        if bytes.end - bytes.start > limit as u64 {
+            let text = format!("The object is larger than the {limit} bytes that can be read here.");
+            return Err(ApiError::new(S3Error::EntityTooLarge.into(), text).into());
+        }
+        let chunks: Vec<Bytes> =
+            self.open_object(source, bytes).await?.try_collect().await.map_err(unreadable)?;
+        Ok(chunks.concat())
+    }
+
+    /// Verifies the checksum that CompleteMultipartUpload gives: one of the parts' checksums, or of all bytes.
+    pub(super) async fn verify_upload(
+        &self,
+        named: &pb::UploadRequest,
+        upload: &Upload,
+        parts: &[&UploadedPart],
+        given: pb::Checksum,
+    ) -> Result<pb::Checksum, Error> {
+        let is_given =
+            |value: &String| *value == given.value || value.split('-').next() == Some(&given.value);
+        if let Some(value) = checksum::composite(&given.algorithm, parts).filter(is_given) {
+            return Ok(pb::Checksum { value, ..given });
+        }
+        let parts: Vec<Part> = parts.iter().map(|it| it.part.clone()).collect();
+        let source = Source {
+            subject: seal_of(&named.bucket_name, &named.key),
+            sealed_key: &upload.sealed_key,
+            parts: &parts,
+        };
+        let (mut body, mut hasher) =
+            (self.open_object(source, 0..u64::MAX).await?, Hasher::new(&given.algorithm));
+        while let Some(bytes) = body.try_next().await.map_err(unreadable)? {
+            hasher.update(&bytes);
+        }
+        require(hasher.finish().as_ref() == Some(&given.value), || mismatch(&given.algorithm))?;
+        Ok(given)
+    }
+}
+
+// === impl Source ===
+
+impl<'a> Source<'a> {
+    pub(super) fn of(bucket: &str, key: &str, object: &'a Object) -> Self {
+        Self { subject: seal_of(bucket, key), sealed_key: &object.sealed_key, parts: &object.parts }
+    }
+}
+
+// === impl Transfer ===
+
+impl Transfer {
+    /// For a request with a body.
+    pub(crate) fn upload(incoming: Incoming) -> Self {
+        Self(Arc::new(Mutex::new((Some(incoming), None))))
+    }
+
+    /// The body of the response, after the call.
+    pub(crate) fn download(&self) -> Option<ByteStream> {
+        self.0.lock().1.take()
+    }
+
+    pub(super) fn of<Q>(request: &Request<Q>) -> Option<Self> {
+        request.extensions().get().cloned()
+    }
+
+    pub(super) fn send(&self, body: ByteStream) {
+        self.0.lock().1 = Some(body);
+    }
+}
+
+// === impl Incoming ===
+
+impl Incoming {
+    /// The streamed body of a request, or else the bytes in its message, which are moved out.
+    pub(super) fn of(transfer: Option<Transfer>, content: Option<&mut pb::Content>) -> Self {
+        let inline =
+            Bytes::from(content.map(|content| std::mem::take(&mut content.body)).unwrap_or_default());
+        let streamed = transfer.and_then(|transfer| transfer.0.lock().0.take());
+        streamed.unwrap_or_else(|| Self {
+            size: inline.len() as u64,
+            body: stream::iter([Ok(inline)]).boxed(),
+            trailer: None,
+        })
+    }
+}

@@ -1,0 +1,22 @@
+//! The reconciler of S3.
+
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::plan::Plan;
+use berth_model::s3;
+use berth_model::state::State;
+use berth_process::shutdown::Shutdown;
+
+use crate::reconcile::{Context, Everything, Group, once, row};
+
+/// Expiry is in days, so this need not be short.
+const EXPIRY_RESYNC: Duration = Duration::from_secs(600);
+
+pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(row("object-expiry", EXPIRY_RESYNC, once, context, plan_expiry).start(shutdown))
+}
+
+fn plan_expiry(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    s3::plan::plan(view, now)
+}

@@ -1,0 +1,57 @@
+//! Expires abandoned multipart uploads, and the objects that lifecycle rules select.
+
+use std::time::Duration;
+
+use berth_proto::s3::v1 as pb;
+
+use super::limits::{EXPIRED_AT_ONCE, UPLOAD_LIFE};
+use super::{Action, Bucket, Command, Upload};
+use crate::core::time::Timestamp;
+use crate::ecs::limits::COMMANDS_PER_PLAN;
+use crate::plan::Plan;
+use crate::state::State;
+
+const DAY_MS: i64 = 24 * 3_600 * 1_000;
+
+/// The deletions that are due.
+pub fn plan(view: &State, now: Timestamp) -> Plan {
+    let commands = view.s3().buckets().flat_map(|(name, bucket)| {
+        let actions = [abandoned(bucket, now), expired(bucket, now)].into_iter().flatten();
+        actions
+            .map(|action| crate::command::Command::S3(Box::new(Command { bucket: name.to_owned(), action })))
+    });
+    Plan { commands: commands.take(COMMANDS_PER_PLAN).collect(), ..Plan::default() }
+}
+
+fn abandoned(bucket: &Bucket, now: Timestamp) -> Option<Action> {
+    let is_due = |upload: &Upload| {
+        let days =
+            rules(bucket, &upload.request.key).filter_map(|rule| rule.abort_incomplete_upload_days).min();
+        now >= days.map_or_else(|| upload.created_at.plus(UPLOAD_LIFE), |days| due(upload.created_at, days))
+    };
+    let ids = bucket.uploads.iter().filter(|(_, upload)| is_due(upload)).map(|(id, _)| id.clone());
+    let ids: Vec<_> = ids.collect();
+    (!ids.is_empty()).then_some(Action::AbortUploads(ids))
+}
+
+fn expired(bucket: &Bucket, now: Timestamp) -> Option<Action> {
+    bucket.settings.lifecycle_rules.iter().find(|rule| rule.expiration_days.is_some())?;
+    let objects = bucket.objects.iter().filter(|(key, object)| {
+        rules(bucket, key)
+            .filter_map(|rule| rule.expiration_days)
+            .any(|days| now >= due(object.modified_at, days))
+    });
+    let keys: Vec<_> =
+        objects.take(EXPIRED_AT_ONCE).map(|(key, object)| (key.clone(), object.modified_at)).collect();
+    (!keys.is_empty()).then_some(Action::ExpireObjects(keys))
+}
+
+fn rules<'a>(bucket: &'a Bucket, key: &'a str) -> impl Iterator<Item = &'a pb::LifecycleRule> {
+    bucket.settings.lifecycle_rules.iter().filter(move |rule| rule.enabled && key.starts_with(&rule.prefix))
+}
+
+/// As on S3: so many days later, rounded up to midnight UTC.
+fn due(from: Timestamp, days: i32) -> Timestamp {
+    let midnight = Timestamp::from_unix_ms(from.unix_ms() - from.unix_ms().rem_euclid(DAY_MS));
+    midnight.plus(Duration::from_millis((u64::from(days.unsigned_abs()) + 1) * DAY_MS.unsigned_abs()))
+}
