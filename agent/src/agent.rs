@@ -38,6 +38,7 @@ use crate::names::Names;
 use crate::network::Network;
 use crate::pause::Pauses;
 use crate::presence::Presence;
+use crate::pull;
 use crate::report::Outbox;
 use crate::runtime::{Host, Runtime};
 use crate::session::{self, Session};
@@ -223,6 +224,14 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         clock.clone(),
         remembered.images,
     );
+    images.pull_builtin_with(pull::Registry {
+        instance_id: instance_id.clone(),
+        controllers: controllers.clone(),
+        channels: channels.clone(),
+        signer: signer.clone(),
+        entropy: entropy.clone(),
+        shutdown: shutdown.clone(),
+    });
     let log_parts = logs::Parts {
         runtime: runtime.clone(),
         ledger: ledger.clone(),

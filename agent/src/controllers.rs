@@ -27,7 +27,7 @@ pub type Client = TaskEndpointsClient<InterceptedService<Channel, Signer>>;
 /// Whoever can be asked now.
 #[derive(Debug)]
 pub struct Controllers {
-    current: watch::Sender<Option<Client>>,
+    current: watch::Sender<Option<(Channel, Signer)>>,
     /// Where all of them are, `host:port`, as far as the session knows.
     known: Mutex<Vec<String>>,
 }
@@ -47,15 +47,21 @@ impl Controllers {
     /// Whoever can be asked now.
     #[must_use]
     pub fn client(&self) -> Option<Client> {
-        self.current.borrow().clone()
+        self.current.borrow().clone().map(|(channel, signer)| Client::with_interceptor(channel, signer))
     }
 
     /// Whoever can be asked, as soon as there is somebody.
     pub async fn connected(&self) -> Client {
+        let (channel, signer) = self.session().await;
+        Client::with_interceptor(channel, signer)
+    }
+
+    /// The connection of the session, as soon as there is one.
+    pub(crate) async fn session(&self) -> (Channel, Signer) {
         let mut current = self.current.subscribe();
         loop {
-            if let Some(client) = current.borrow_and_update().clone() {
-                return client;
+            if let Some(session) = current.borrow_and_update().clone() {
+                return session;
             }
             if current.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -68,9 +74,14 @@ impl Controllers {
         *self.known.lock() = addresses;
     }
 
+    /// Where they are, as `host:port`.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.known.lock().clone()
+    }
+
     /// Where they are, without those whose names nobody knows now.
     pub(crate) async fn addresses(&self) -> Vec<SocketAddr> {
-        let known = self.known.lock().clone();
+        let known = self.names();
         let look_up = async |name: String| {
             let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await;
             found.ok().and_then(Result::ok).into_iter().flatten().collect::<Vec<_>>()
@@ -80,7 +91,7 @@ impl Controllers {
 
     /// There is a session over this channel.
     pub(crate) fn connect(&self, channel: Channel, signer: Signer) -> Connected<'_> {
-        self.current.send_replace(Some(TaskEndpointsClient::with_interceptor(channel, signer)));
+        self.current.send_replace(Some((channel, signer)));
         Connected(self)
     }
 }

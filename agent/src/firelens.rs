@@ -10,10 +10,11 @@ use std::fmt::Write as _;
 use berth_proto::ecs::v1 as ecs;
 
 /// What an agent can do that can give a router its files.
-pub const CAPABILITIES: [&str; 3] = [
+pub const CAPABILITIES: [&str; 4] = [
     "ecs.capability.firelens.fluentd",
     "ecs.capability.firelens.fluentbit",
     "ecs.capability.firelens.options.config.file",
+    "ecs.capability.firelens.options.config.s3",
 ];
 
 /// The driver's name in a task definition.
@@ -118,6 +119,7 @@ pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, rea
     let records = if has_metadata { records.to_vec() } else { Entries::new() };
     let file = options.get("config-file-type").filter(|kind| *kind == "file");
     let include = file.and_then(|_| options.get("config-file-value")).map(String::as_str);
+    let include = include.or_else(|| external_path(router));
     let bind = match reach {
         Reach::Inside => Some("127.0.0.1"),
         Reach::Linked => Some("0.0.0.0"),
@@ -125,6 +127,13 @@ pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, rea
     };
     let write = if is_fluentd(router) { fluentd } else { fluent_bit };
     Some(write(containers, bind, &records, include))
+}
+
+/// Where a router finds its configuration file from S3, if it has one. Source: the ECS agent's `firelens` package.
+#[must_use]
+pub fn external_path(router: &ecs::ContainerDefinition) -> Option<&'static str> {
+    berth_model::s3::view::router_file(router)?;
+    Some(if is_fluentd(router) { "/fluentd/etc/external.conf" } else { "/fluent-bit/etc/external.conf" })
 }
 
 fn is_fluentd(router: &ecs::ContainerDefinition) -> bool {

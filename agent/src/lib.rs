@@ -58,6 +58,7 @@ pub mod network;
 pub mod pause;
 pub mod presence;
 mod program;
+pub mod pull;
 pub mod report;
 pub mod runtime;
 pub mod sandbox;

@@ -115,6 +115,16 @@ pub const PULL_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 pub const PULL_BEGIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// How long a pull may make no progress (the ECS agent's default).
 pub const PULL_INACTIVITY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a task waits for a controller to resolve an image of the built-in registry. Then it fails.
+pub const IMAGE_RESOLVE_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// The same if the host has the image, which is then used without authorisation. It outlasts a frozen controller and an election.
+pub const CACHED_IMAGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a download tries the controllers in turn without receiving data. Then the pull fails.
+pub const IMAGE_RETRY_PERIOD: Duration = Duration::from_secs(60);
+/// A download moves to another controller after this long without data or a heartbeat: three heartbeats.
+pub const IMAGE_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The largest response of the built-in registry: ECR's 4 MiB for a manifest, and a margin.
+pub const IMAGE_MESSAGE_BYTES: usize = 5 << 20;
 /// How long it may take to unpack a layer that has come, about which some engines say nothing.
 pub const PULL_UNPACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How long the runtime may take beyond the stop timeout to end a container before the stop is tried again.

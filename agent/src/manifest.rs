@@ -38,7 +38,14 @@ pub struct DesiredTask {
     pub awaited_ports: Vec<u16>,
     /// In which its containers look first for names without a domain; empty: in none.
     pub search_domain: String,
+    /// Those of its images that are in the built-in registry.
+    pub builtin_images: BuiltinImages,
 }
+
+/// Image references. All values are equal: a repository can be created or deleted while the generation stays the same, and
+/// that must not make the ledger reject the manifest.
+#[derive(Debug, Default)]
+pub struct BuiltinImages(Vec<String>);
 
 /// The desired set at one generation.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -105,6 +112,7 @@ impl DesiredTask {
             security_groups: message.security_groups,
             keeps_off_host: message.keeps_off_host,
             search_domain: message.search_domain,
+            builtin_images: BuiltinImages(message.builtin_images),
             awaited_ports: message
                 .awaited_ports
                 .iter()
@@ -133,8 +141,25 @@ impl DesiredTask {
             security_groups: self.security_groups.clone(),
             keeps_off_host: self.keeps_off_host,
             search_domain: self.search_domain.clone(),
+            builtin_images: self.builtin_images.0.clone(),
             awaited_ports: self.awaited_ports.iter().copied().map(u32::from).collect(),
         }
+    }
+}
+
+// === impl BuiltinImages ===
+
+impl BuiltinImages {
+    /// Whether the image is one of them.
+    #[must_use]
+    pub fn contains(&self, reference: &str) -> bool {
+        self.0.iter().any(|image| image == reference)
+    }
+}
+
+impl PartialEq for BuiltinImages {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 
@@ -182,5 +207,14 @@ mod tests {
         let (_, task) = task("t", true);
         let again = DesiredTask::from_message(task.to_message(), &Interner::default());
         assert_eq!(*task, again);
+    }
+
+    #[test]
+    fn a_new_repository_is_stored_but_does_not_make_a_task_differ() {
+        let (_, task) = task("t", false);
+        let message = wire::ManifestTask { builtin_images: vec!["web".to_owned()], ..task.to_message() };
+        let later = DesiredTask::from_message(message, &Interner::default());
+        assert_eq!(later.to_message().builtin_images, ["web"]);
+        assert_eq!(*task, later);
     }
 }

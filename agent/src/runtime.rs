@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub use crate::disk::DiskUse;
 
 pub mod docker;
+pub mod image_name;
 pub mod progress;
 pub mod reach;
 pub mod sim;
@@ -110,6 +111,8 @@ pub struct Image {
     pub id: String,
     /// `sha256:…` of its manifest in the registry; empty for an image that never was in one.
     pub digest: String,
+    /// Whether it was pulled from the built-in registry.
+    pub is_builtin: bool,
 }
 
 /// A directory or volume that a container sees.
@@ -371,6 +374,16 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
         credentials: Option<&RegistryCredentials>,
         progress: &PullProgress,
     ) -> Result<(), Error>;
+    /// Pulls `from`, a digest at the agent's loopback registry, and stores the image as `name` only.
+    async fn pull_as(
+        &self,
+        from: &str,
+        credentials: &RegistryCredentials,
+        name: &str,
+        progress: &PullProgress,
+    ) -> Result<(), Error>;
+    /// Gives an image another name.
+    async fn tag(&self, image: &str, name: &str) -> Result<(), Error>;
     /// Makes an image of the files in an archive, with a program to run.
     async fn import(&self, reference: &str, archive: Vec<u8>, program: &str) -> Result<(), Error>;
     /// Removes an image that no container uses; false when one does.

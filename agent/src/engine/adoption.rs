@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 
 use super::{Loop, Options, Parts, retries};
 use crate::definition::Definition;
-use crate::manifest::{DesiredTask, Set};
+use crate::manifest::{BuiltinImages, DesiredTask, Set};
 use crate::runtime::{self, Runtime, Status, label};
 use crate::task::{Standing, Task};
 
@@ -78,6 +78,7 @@ pub(super) fn recollect(
         keeps_off_host: false,
         awaited_ports: Vec::new(),
         search_domain: String::new(),
+        builtin_images: BuiltinImages::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Error, Loop, Options, Parts};
 use crate::limits;
 use crate::manifest::{DesiredTask, Set};
+use crate::runtime::image_name;
 use crate::task::{Container, Task};
 
 /// An engine that has adopted what it found and has not begun to act.
@@ -164,8 +165,15 @@ impl Loop {
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
             active.tasks.insert(id.clone());
             let containers = task.desired().definition.containers.iter().enumerate();
-            let live = containers.filter(|(at, _)| !task.has_ended(*at));
-            active.images.extend(live.map(|(_, container)| container.image().to_owned()));
+            for (at, container) in containers.filter(|(at, _)| !task.has_ended(*at)) {
+                let image = container.image();
+                active.images.insert(image.to_owned());
+                if task.desired().builtin_images.contains(image) {
+                    let pulled = task.containers().get(at).map(|container| container.image.digest.as_str());
+                    let digest = image_name::digest(image).or(pulled);
+                    active.images.extend(digest.map(|digest| image_name::by_digest(image, digest)));
+                }
+            }
         }
         active
     }

@@ -234,6 +234,10 @@ impl Operator {
         telemetry::set_parent(&span, &task.desired().traceparent);
         let subject = Subject { operator: self.clone(), id, at, span: span.clone() };
         let operation = match action {
+            Action::Pull if task.desired().builtin_images.contains(definition.image()) => {
+                let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());
+                subject.pull_builtin(definition.image().to_owned(), policy.unwrap_or_default()).boxed()
+            }
             Action::Pull => {
                 let name = definition.repository_credentials.is_some().then(|| definition.name().to_owned());
                 let policy = definition.docker_options.as_ref().map(|options| options.pull_policy());

@@ -259,6 +259,21 @@ impl Runtime for Docker {
         image::pull(&client, reference, credentials, progress).await
     }
 
+    async fn pull_as(
+        &self,
+        from: &str,
+        credentials: &RegistryCredentials,
+        name: &str,
+        progress: &PullProgress,
+    ) -> Result<(), Error> {
+        let client = self.client_with_timeout(limits::PULL_TIMEOUT).await?;
+        image::pull_as(&client, from, credentials, name, progress).await
+    }
+
+    async fn tag(&self, image: &str, name: &str) -> Result<(), Error> {
+        image::tag(&self.client().await?, image, name).await
+    }
+
     async fn import(&self, reference: &str, archive: Vec<u8>, program: &str) -> Result<(), Error> {
         let client = self.client_with_timeout(limits::CREATE_TIMEOUT).await?;
         image::import(&client, reference, archive, program).await

@@ -79,6 +79,7 @@ impl Default for Options {
             "ecs.capability.firelens.fluentd",
             "ecs.capability.firelens.fluentbit",
             "ecs.capability.firelens.options.config.file",
+            "ecs.capability.firelens.options.config.s3",
             TASK_ENI,
             SHARED,
             SECRET_FILES,
@@ -167,7 +168,7 @@ impl Runtime for Sim {
         if Script::of(reference).pull_fails {
             return Ok(None);
         }
-        Ok(Some(Image { id: reference.to_owned(), digest: String::new() }))
+        Ok(Some(Image { id: reference.to_owned(), ..Image::default() }))
     }
 
     async fn pull(
@@ -185,6 +186,20 @@ impl Runtime for Sim {
             return Err(Error::Refused(format!("pull access denied for {reference}")));
         }
         Ok(())
+    }
+
+    async fn pull_as(
+        &self,
+        _: &str,
+        _: &RegistryCredentials,
+        name: &str,
+        progress: &PullProgress,
+    ) -> Result<(), Error> {
+        self.pull(name, None, progress).await
+    }
+
+    async fn tag(&self, _: &str, _: &str) -> Result<(), Error> {
+        self.answers()
     }
 
     async fn import(&self, _: &str, _: Vec<u8>, _: &str) -> Result<(), Error> {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::agent::v1 as wire;
 use tokio::sync::watch;
 
-use crate::limits::PREFETCHED_IMAGES;
 use crate::task::hooks::image::Images;
 
 /// Fetches as long as its session is open.
 pub(super) struct Prefetch {
-    wanted: watch::Sender<Vec<String>>,
+    wanted: watch::Sender<wire::Prefetch>,
     scope: Shutdown,
 }
 
@@ -18,7 +18,7 @@ pub(super) struct Prefetch {
 
 impl Prefetch {
     pub(super) fn new(images: Arc<Images>, scope: Shutdown) -> Self {
-        let (wanted, mut changes) = watch::channel(Vec::new());
+        let (wanted, mut changes) = watch::channel(wire::Prefetch::default());
         let token = scope.token().clone();
         scope.spawn::<_, std::convert::Infallible>("prefetch", OnError::Log, async move {
             let fetch = async {
@@ -27,7 +27,7 @@ impl Prefetch {
                     images.fetch_ahead(&wanted).await;
                 }
             };
-            // Cancel-safe: a pull that is dropped goes on in Docker, or is begun again by the task that needs it.
+            // Cancel-safe: a pull continues if a task waits for it, and is otherwise begun again by the task that needs it.
             tokio::select! {
                 () = token.cancelled() => {}
                 () = fetch => {}
@@ -38,9 +38,8 @@ impl Prefetch {
     }
 
     /// What is not fetched yet of what was wanted before is left.
-    pub(super) fn want(&self, mut images: Vec<String>) {
-        images.truncate(PREFETCHED_IMAGES);
-        self.wanted.send_replace(images);
+    pub(super) fn want(&self, wanted: wire::Prefetch) {
+        self.wanted.send_replace(wanted);
     }
 }
 

@@ -180,7 +180,7 @@ impl<'a> Stream<'a> {
                 Ok(())
             }
             Some(Down::Prefetch(wanted)) => {
-                self.prefetch.want(wanted.images);
+                self.prefetch.want(wanted);
                 Ok(())
             }
             Some(Down::ReadUsage(question)) => {

@@ -11,7 +11,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use super::Task;
 use crate::endpoint::Endpoint;
-use crate::runtime::{Launch, label};
+use crate::runtime::{Launch, image_name, label};
 use crate::task_files::TaskFiles;
 
 mod endpoint;
@@ -63,6 +63,9 @@ pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<
         stop_timeout: stop_timeout(container, surroundings.stop_timeout),
         ..Launch::default()
     };
+    if task.desired().builtin_images.contains(container.image()) {
+        launch.definition.image = Some(image_name::local(container.image()));
+    }
     if task.desired().is_fenced {
         launch.labels.insert(label::FENCED.to_owned(), "true".to_owned());
     }

@@ -209,7 +209,11 @@ fn a_report_is_made_once_for_each_change() {
     task.admit();
     assert_eq!(task.next(1).begin, [(0, Action::Pull)]);
     assert_eq!(task.take_report(), None, "a pull is nobody's news");
-    task.pulled(0, runtime::Image { id: "i".to_owned(), digest: "sha256:1".to_owned() }, 2);
+    task.pulled(
+        0,
+        runtime::Image { id: "i".to_owned(), digest: "sha256:1".to_owned(), is_builtin: false },
+        2,
+    );
     assert_eq!(task.next(2).begin, [(0, Action::Create)]);
     task.created(0, "id".to_owned());
     assert_eq!(task.next(3).begin, [(0, Action::Start)]);

@@ -28,6 +28,7 @@ use crate::services::ecs::render;
 
 pub(super) mod definition;
 mod log;
+mod pull;
 mod secrets;
 
 use secrets::Places;
@@ -130,7 +131,8 @@ impl TaskEndpoints for Handlers {
             ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
         });
         let places = Places { home: &view, deployment: &deployment, role, record: record.as_ref() };
-        let found = self.shared().container_secrets(&request.container, (&task, &definition), &places)?;
+        let found =
+            self.shared().container_secrets(&request.container, (&task, &definition), &places).await?;
         Ok(Response::new(found))
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use berth_model::core::id::{Generation, InstanceId, TaskId};
 use berth_model::ec2::network::Membership;
+use berth_model::ecr::view::resolve;
 use berth_model::ecs::task::{DesiredStatus, Task};
 use berth_model::ecs::view::fargate;
 use berth_model::servicediscovery::view::{connect, instances};
@@ -110,7 +111,10 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
         }
         message
     });
+    let images = definition.iter().flat_map(|it| &it.container_definitions).map(|it| it.image());
+    let builtin_images = images.filter(|image| resolve(image, state).is_some()).map(str::to_owned).collect();
     pb::ManifestTask {
+        builtin_images,
         task_id: task.id.to_string(),
         task_arn: state.scope().task(&task.cluster, task.id),
         desired_status: desired_status.into(),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use berth_model::core::id::{DeploymentId, Region, ServiceKey};
+use berth_model::ecr::view::resolve;
 use berth_model::ecs::plan::prefetch::prefetch;
 use berth_model::ecs::service::Rollout;
 use berth_model::state::State;
@@ -61,9 +62,10 @@ impl Hints {
 /// Tells those agents of this controller that may get tasks of the service without having one.
 pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     let Some(found) = view.service(service).and_then(|service| prefetch(view, service)) else { return };
+    let (builtin_images, images) = found.images.into_iter().partition(|image| resolve(image, view).is_some());
+    let wanted = pb::Prefetch { images, builtin_images, service: service.name.to_string() };
     for entry in found.instances.iter().filter_map(|instance| registry.get(*instance)) {
-        let message =
-            pb::controller_message::Message::Prefetch(pb::Prefetch { images: found.images.clone() });
+        let message = pb::controller_message::Message::Prefetch(wanted.clone());
         // An agent that does not read has more urgent things to hear.
         let _ = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
     }

@@ -18,6 +18,7 @@ use crate::limits;
 use crate::logs;
 use crate::manifest::DesiredTask;
 use crate::pause;
+use crate::pull::Workload;
 use crate::runtime::{self, Error, Launch, Mount, Runtime};
 use crate::task::Task;
 use crate::task::hooks::firelens::{Router, SOCKET_FOLDER};
@@ -113,10 +114,22 @@ impl Subject {
                 Err(reason) => return self.fails(Action::Pull, reason),
             },
         };
-        let begun = tokio::time::Instant::now();
         let images = self.operator.images.clone();
-        let pulled =
-            self.operator.within(&PULL, || images.ensure_by(policy, &reference, credentials.as_ref())).await;
+        self.pulled(|| images.ensure_by(policy, &reference, credentials.as_ref())).await
+    }
+
+    /// Pulls from the built-in registry, where the execution role replaces credentials.
+    pub(super) async fn pull_builtin(self, reference: String, policy: ecs::DockerPullPolicy) -> Answer {
+        let (images, task) = (self.operator.images.clone(), Workload::TaskId(self.id.clone()));
+        self.pulled(|| images.ensure_builtin(policy, &reference, task.clone())).await
+    }
+
+    async fn pulled<F>(self, pull: impl Fn() -> F) -> Answer
+    where
+        F: Future<Output = Result<runtime::Image, Error>>,
+    {
+        let begun = tokio::time::Instant::now();
+        let pulled = self.operator.within(&PULL, pull).await;
         self.operator.metrics.pulled(begun.elapsed());
         match pulled {
             Ok(image) => Answer::Pulled { id: self.id, at: self.at, image },
@@ -343,6 +356,14 @@ impl Subject {
                 value: Some(value),
             });
             launch.definition.environment.extend(variables);
+        }
+        if let Some(path) = router.external_path {
+            let content = self.secrets(launch.definition.name()).await?.log_router_configuration.ok_or(
+                "ResourceInitializationError: the controller is too old to read a FireLens file from S3",
+            )?;
+            let name = format!("{}-firelens-external", launch.definition.name());
+            let source = self.make(move |files, task| files.write(task, &name, content.as_bytes())).await?;
+            launch.files.push(Mount { source, container_path: path.to_owned(), read_only: true });
         }
         let (name, content) = (format!("{}-firelens", launch.definition.name()), router.configuration);
         let source = self.make(move |files, task| files.write(task, &name, content.as_bytes())).await?;

@@ -6,11 +6,12 @@ use berth_proto::agent::v1::RegistryCredentials;
 use bollard::Docker as Client;
 use bollard::auth::DockerCredentials;
 use bollard::models::CreateImageInfo;
-use bollard::query_parameters::{CreateImageOptions, RemoveImageOptions};
+use bollard::query_parameters::{CreateImageOptions, RemoveImageOptions, TagImageOptions};
 use futures::{Stream, TryStreamExt as _};
 
 use super::error::{explain, is_status};
 use crate::limits;
+use crate::runtime::image_name::{self, repository};
 use crate::runtime::progress::PullProgress;
 use crate::runtime::{Error, Image};
 
@@ -28,9 +29,14 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     let repository = repository(reference);
     let own = digests.iter().find(|digest| digest.split('@').next() == Some(repository));
     let digest = own.or_else(|| digests.first()).and_then(|digest| digest.split_once('@'));
+    let mut recorded = found.repo_tags.unwrap_or_default();
+    recorded.retain(|name| image_name::is_reserved(name));
+    let of_repository = recorded.iter().find(|name| image_name::repository(name) == repository);
+    let builtin = of_repository.and_then(|name| image_name::recorded_digest(name));
     Ok(Some(Image {
         id: found.id.unwrap_or_default(),
-        digest: digest.map(|(_, digest)| digest.to_owned()).unwrap_or_default(),
+        digest: builtin.or_else(|| digest.map(|(_, digest)| digest.to_owned())).unwrap_or_default(),
+        is_builtin: !recorded.is_empty(),
     }))
 }
 
@@ -63,6 +69,32 @@ pub(super) async fn pull(
         patience = patience_after(told.status.as_deref().unwrap_or_default());
     }
     Ok(())
+}
+
+/// Pulls `from` and renames it. The agent's own endpoint detects a stalled download, so Docker may be silent for long.
+pub(super) async fn pull_as(
+    client: &Client,
+    from: &str,
+    login: &RegistryCredentials,
+    name: &str,
+    progress: &PullProgress,
+) -> Result<(), Error> {
+    let options = CreateImageOptions { from_image: Some(from.to_owned()), ..Default::default() };
+    let mut events = client.create_image(Some(options), None, Some(credentials(from, login)));
+    while let Some(event) = next_word(&mut events, limits::PULL_UNPACK_TIMEOUT).await? {
+        note(&event, progress);
+    }
+    let tagged = tag(client, from, name).await;
+    remove(client, from).await?;
+    tagged
+}
+
+/// Gives an image another name.
+pub(super) async fn tag(client: &Client, image: &str, name: &str) -> Result<(), Error> {
+    let repo = repository(name);
+    let tag = name[repo.len()..].strip_prefix(':').unwrap_or("latest");
+    let options = TagImageOptions { repo: Some(repo.to_owned()), tag: Some(tag.to_owned()) };
+    client.tag_image(image, Some(options)).await.map_err(explain)
 }
 
 /// How long Docker may say nothing. With containerd's image store it is silent while it unpacks what has come.
@@ -155,14 +187,6 @@ fn has_tag_or_digest(reference: &str) -> bool {
     reference.contains('@') || reference.rsplit('/').next().is_some_and(|last| last.contains(':'))
 }
 
-fn repository(reference: &str) -> &str {
-    let without_digest = reference.split('@').next().unwrap_or(reference);
-    match without_digest.rfind(':') {
-        Some(colon) if !without_digest[colon..].contains('/') => &without_digest[..colon],
-        _ => without_digest,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,7 +213,5 @@ mod tests {
         assert_eq!([registry("shop/web"), registry("web")], ["https://index.docker.io/v1/"; 2]);
         assert!(has_tag_or_digest("registry:5000/web:1"));
         assert!(has_tag_or_digest("web@sha256:00"));
-        assert_eq!(repository("registry:5000/web:1"), "registry:5000/web");
-        assert_eq!(repository("registry:5000/web@sha256:00"), "registry:5000/web");
     }
 }

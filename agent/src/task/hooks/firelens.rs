@@ -13,6 +13,8 @@ pub struct Router {
     pub configuration: String,
     /// Where it looks for that.
     pub path: &'static str,
+    /// Where it looks for its configuration file from S3, if it has one.
+    pub external_path: Option<&'static str>,
     /// Containers whose logs have secret options, by their positions.
     pub secrets_of: Vec<(usize, String)>,
 }
@@ -46,6 +48,7 @@ pub fn of_router(task: &Task, at: usize) -> Option<Router> {
             reach(definition.network_mode()),
         )?,
         path: firelens::path(router),
+        external_path: firelens::external_path(router),
         secrets_of: secrets_of.map(|(at, container)| (at, container.name().to_owned())).collect(),
     })
 }

@@ -5,22 +5,25 @@
 //! built images need no registry.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use berth_process::clock::Clock;
-use berth_proto::agent::v1::RegistryCredentials;
+use berth_proto::agent::v1::{Prefetch, RegistryCredentials};
 use berth_proto::ecs::v1::DockerPullPolicy;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::ledger::{Ledger, PulledImage};
 use crate::limits;
+use crate::pull::{Registry, Workload};
 use crate::runtime::progress::{Progress, PullProgress};
-use crate::runtime::{Error, Image, Runtime};
+use crate::runtime::{Error, Image, Runtime, image_name};
+
+mod builtin;
 
 /// How long an image that could not be pulled is used from the host without asking again: a burst of tasks does
 /// not wait for the registry once a task.
@@ -45,7 +48,8 @@ pub enum PullBehavior {
     PreferCached,
 }
 
-type Pull = Shared<BoxFuture<'static, Result<Image, Error>>>;
+/// Weak, so that a pull ends and returns its permit when nobody waits for it any more.
+type Pull = WeakShared<BoxFuture<'static, Result<Image, Error>>>;
 
 /// Brings images to the host.
 pub struct Images {
@@ -54,12 +58,22 @@ pub struct Images {
     ledger: Arc<Ledger>,
     clock: Clock,
     permits: Arc<Semaphore>,
+    registry: OnceLock<Registry>,
     state: Mutex<State>,
+}
+
+/// Pulls of one reference are shared if this is equal.
+#[derive(PartialEq)]
+enum Origin {
+    /// Another registry, with these credentials.
+    External(Option<RegistryCredentials>),
+    /// The built-in registry, which resolved the reference to this digest.
+    Builtin(String),
 }
 
 struct UnderWay {
     reference: String,
-    credentials: Option<RegistryCredentials>,
+    origin: Origin,
     since_ms: i64,
     progress: Arc<PullProgress>,
     pull: Pull,
@@ -90,7 +104,15 @@ impl Images {
         let pulled = pulled.into_iter().map(|image| (image.reference.clone(), image)).collect();
         let state = State { pulled, ..State::default() };
         let permits = Arc::new(Semaphore::new(concurrency));
-        Arc::new(Self { behavior, runtime, ledger, clock, permits, state: Mutex::new(state) })
+        Arc::new(Self {
+            behavior,
+            runtime,
+            ledger,
+            clock,
+            permits,
+            registry: OnceLock::new(),
+            state: Mutex::new(state),
+        })
     }
 
     /// The image, pulled if it has to be, with these credentials. Who has others pulls by itself.
@@ -99,29 +121,40 @@ impl Images {
         reference: &str,
         credentials: Option<&RegistryCredentials>,
     ) -> Result<Image, Error> {
-        let pull = {
+        let get = |progress| self.clone().get(reference.to_owned(), credentials.cloned(), progress);
+        self.share(reference, Origin::External(credentials.cloned()), get).await
+    }
+
+    /// Waits for an equal pull that is under way, or for the one that `begin` returns.
+    async fn share<F>(
+        &self,
+        reference: &str,
+        origin: Origin,
+        begin: impl FnOnce(Arc<PullProgress>) -> F,
+    ) -> Result<Image, Error>
+    where
+        F: Future<Output = Result<Image, Error>> + Send + 'static,
+    {
+        let (pull, progress) = {
             let mut state = self.state.lock();
-            let is_same = |under_way: &&UnderWay| {
-                under_way.reference == reference && under_way.credentials.as_ref() == credentials
-            };
-            match state.under_way.iter().find(is_same) {
-                Some(under_way) => under_way.pull.clone(),
-                None => {
-                    let (reference, credentials) = (reference.to_owned(), credentials.cloned());
-                    let progress = Arc::<PullProgress>::default();
-                    let get = self.clone().get(reference.clone(), credentials.clone(), progress.clone());
-                    let pull = get.boxed().shared();
-                    let since_ms = self.clock.unix_ms();
-                    let under_way =
-                        UnderWay { reference, credentials, since_ms, progress, pull: pull.clone() };
-                    state.under_way.push(under_way);
-                    pull
-                }
-            }
+            state.under_way.retain(|under_way| under_way.pull.upgrade().is_some());
+            let same = state.under_way.iter().find(|it| it.reference == reference && it.origin == origin);
+            let joined = same.and_then(|same| Some((same.pull.upgrade()?, same.progress.clone())));
+            joined.unwrap_or_else(|| {
+                let progress = Arc::<PullProgress>::default();
+                let pull = begin(progress.clone()).boxed().shared();
+                state.under_way.extend(pull.downgrade().map(|pull| UnderWay {
+                    reference: reference.to_owned(),
+                    origin,
+                    since_ms: self.clock.unix_ms(),
+                    progress: progress.clone(),
+                    pull,
+                }));
+                (pull, progress)
+            })
         };
-        let result = pull.clone().await;
-        let mut state = self.state.lock();
-        state.under_way.retain(|under_way| !under_way.pull.ptr_eq(&pull));
+        let result = pull.await;
+        self.state.lock().under_way.retain(|under_way| !Arc::ptr_eq(&under_way.progress, &progress));
         result
     }
 
@@ -134,14 +167,12 @@ impl Images {
     ) -> Result<Image, Error> {
         // An operator sets `always` so that the registry checks the credentials of every task.
         let may_reuse = policy != DockerPullPolicy::Unspecified && self.behavior != PullBehavior::Always;
-        if may_reuse && let Some(image) = self.runtime.image(reference).await? {
+        if may_reuse && let Some(image) = self.cached(reference).await? {
             self.note_use(reference).await;
             return Ok(image);
         }
         if policy == DockerPullPolicy::Never {
-            return Err(Error::Refused(format!(
-                "this host must pull {reference}, but the pull policy is never"
-            )));
+            return Err(never_pulls(reference));
         }
         self.ensure(reference, credentials).await
     }
@@ -150,18 +181,27 @@ impl Images {
     #[must_use]
     pub fn progress(&self, reference: &str) -> Option<(i64, Progress)> {
         let state = self.state.lock();
-        let under_way = state.under_way.iter().find(|under_way| under_way.reference == reference)?;
+        let mut live = state.under_way.iter().filter(|under_way| under_way.pull.upgrade().is_some());
+        let under_way = live.find(|under_way| under_way.reference == reference)?;
         Some((under_way.since_ms, under_way.progress.told()))
     }
 
     /// Brings images that the host does not have, one after the other; what fails is tried again when a task wants it.
-    pub async fn fetch_ahead(self: &Arc<Self>, references: &[String]) {
-        for reference in references {
-            let is_here = !matches!(self.runtime.image(reference).await, Ok(None));
+    pub async fn fetch_ahead(self: &Arc<Self>, wanted: &Prefetch) {
+        for reference in wanted.builtin_images.iter().chain(&wanted.images).take(limits::PREFETCHED_IMAGES) {
+            let is_builtin = wanted.builtin_images.contains(reference);
+            let name = if is_builtin { image_name::local(reference) } else { reference.clone() };
+            let is_here = !matches!(self.runtime.image(&name).await, Ok(None));
             if is_here {
                 continue;
             }
-            match self.ensure(reference, None).await {
+            let fetched = if is_builtin {
+                let service = Workload::Service(wanted.service.clone());
+                self.ensure_builtin(DockerPullPolicy::Unspecified, reference, service).await
+            } else {
+                self.ensure(reference, None).await
+            };
+            match fetched {
                 Ok(_) => tracing::info!(image = reference, "prefetched an image"),
                 Err(error) => {
                     tracing::info!(image = reference, error = %error, "cannot prefetch an image")
@@ -197,7 +237,7 @@ impl Images {
         credentials: Option<RegistryCredentials>,
         progress: Arc<PullProgress>,
     ) -> Result<Image, Error> {
-        let cached = self.runtime.image(&reference).await?;
+        let cached = self.cached(&reference).await?;
         let image = match cached {
             Some(cached) if self.may_use(&reference) => cached,
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
@@ -206,6 +246,12 @@ impl Images {
         // It may be known without a name: see `note_pull`.
         self.note_use(&image.id).await;
         Ok(image)
+    }
+
+    /// The host's copy. An image of the built-in registry is not found by its ID, which would bypass its authorisation.
+    async fn cached(&self, reference: &str) -> Result<Option<Image>, Error> {
+        let image = self.runtime.image(reference).await?;
+        Ok(image.filter(|image| !(image.is_builtin && image_name::matches_id(reference, &image.id))))
     }
 
     /// Whether the image that the host has is good without asking the registry.
@@ -306,4 +352,8 @@ impl Images {
             tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
         }
     }
+}
+
+fn never_pulls(reference: &str) -> Error {
+    Error::Refused(format!("this host must pull {reference}, but the pull policy is never"))
 }

@@ -8,7 +8,7 @@ pub(crate) static SERVICE: Definition = Definition {
     package: "berth.agent.v1",
     aws: None,
     is_throttled: false,
-    routes: routes![pb::task_endpoints_server::TaskEndpointsServer],
+    routes: routes![pb::task_endpoints_server::TaskEndpointsServer, pb::image_pulls_server::ImagePullsServer],
     // Only agents may call it.
     permissions: |_| {},
     reconcilers: &[],

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use berth_model::ecs::environment_file;
 use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
+use berth_model::s3;
 use berth_model::secretsmanager::validate::reference::{self, Source, Value};
 use berth_model::state::View;
 use berth_proto::agent::v1 as pb;
@@ -14,10 +15,14 @@ use tonic::{Code, Status};
 
 use crate::api::audit::record::CallRecord;
 use crate::api::authorization::execution::{ExecutionRole, note_unchecked};
+use crate::api::error::Error;
 use crate::api::handlers::Shared;
+use crate::services::s3::limits::TASK_FILE_BYTES;
 
 /// How the ECS agent begins what it says.
 const FAILED: &str = "unable to pull secrets or registry auth: execution resource retrieval failed";
+const ENVIRONMENT_FILES: &str = "failed to download env files";
+const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 
 /// Where what a definition refers to may be, and who reads it.
 pub(super) struct Places<'a> {
@@ -43,11 +48,6 @@ impl Places<'_> {
         reference::resolve_credentials(reference, &view)
     }
 
-    fn file(&self, reference: &str) -> Result<Value, String> {
-        let view = self.of(reference, &Source::of_file(reference))?;
-        reference::resolve_file(reference, &view)
-    }
-
     /// The region that has it, if the execution role may read it.
     fn of(&self, reference: &str, source: &Source<'_>) -> Result<View, String> {
         match (&self.role, self.record) {
@@ -63,7 +63,7 @@ impl Places<'_> {
 
 impl Shared {
     /// Everything that this container refers to. A reference to nothing fails the whole.
-    pub(super) fn container_secrets(
+    pub(super) async fn container_secrets(
         &self,
         container: &str,
         (task, definition): (&Task, &TaskDefinition),
@@ -80,13 +80,39 @@ impl Shared {
             secrets
                 .insert(file.path().to_owned(), file.secret_ids.iter().map(part).collect::<Result<_, _>>()?);
         }
+        let mut texts = Vec::new();
+        for file in files(container, overrides) {
+            texts.push(self.file(file.value(), ENVIRONMENT_FILES, places).await?);
+        }
+        let log_router_configuration = match s3::view::router_file(container) {
+            Some(arn) => Some(self.file(arn, ROUTER_FILE, places).await?),
+            None => None,
+        };
         Ok(pb::GetContainerSecretsResponse {
-            file_variables: file_variables(files(container, overrides), |file| {
-                self.open(places.file(file.value()))
-            })?,
+            file_variables: file_variables(&texts),
+            log_router_configuration,
             secrets,
             log_options: self.all(&named(container.log_configuration.as_ref()), places)?,
             registry: self.registry(container, places)?,
+        })
+    }
+
+    /// The text of a file: an S3 object, or else the parameter or secret that the reference names. `step` begins its errors.
+    async fn file(&self, reference: &str, step: &str, places: &Places<'_>) -> Result<String, Status> {
+        let (source, in_step) =
+            (Source::of_file(reference), |text: String| text.replace(ENVIRONMENT_FILES, step));
+        let view = places.of(reference, &source).map_err(|text| failed(&in_step(text)))?;
+        let found =
+            s3::view::locate(reference, places.deployment).filter(|_| matches!(source, Source::Object(_)));
+        let Some(found) = found else {
+            return self.open(reference::resolve_file(reference, &view).map_err(in_step));
+        };
+        let text =
+            Box::pin(self.object_text((found.bucket_name, found.key), found.object, TASK_FILE_BYTES)).await;
+        text.map_err(|error| match error {
+            Error::Refused(error) => failed(&format!("{step}: {reference}: {error}")),
+            // The agent tries again.
+            other => other.into(),
         })
     }
 
@@ -166,18 +192,15 @@ fn failed(text: &str) -> Status {
 }
 
 /// What files say together: in one file the last of equal names counts, of several files the first that has the name.
-fn file_variables(
-    files: &[ecs::EnvironmentFile],
-    read: impl Fn(&ecs::EnvironmentFile) -> Result<String, Status>,
-) -> Result<BTreeMap<String, String>, Status> {
+fn file_variables(texts: &[String]) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
-    for file in files {
-        let variables: BTreeMap<_, _> = environment_file::parse(&read(file)?).into_iter().collect();
+    for text in texts {
+        let variables: BTreeMap<_, _> = environment_file::parse(text).into_iter().collect();
         for (name, value) in variables {
             all.entry(name).or_insert(value);
         }
     }
-    Ok(all)
+    all
 }
 
 #[cfg(test)]
@@ -210,9 +233,7 @@ mod tests {
 
     #[test]
     fn the_last_of_equal_names_counts_in_a_file_and_the_first_file_that_has_it() {
-        let file = |text: &str| ecs::EnvironmentFile { value: Some(text.to_owned()), ..Default::default() };
-        let files = [file("A=1\nB=1\nA=2"), file("A=3\nC=3")];
-        let found = file_variables(&files, |file| Ok(file.value().to_owned())).unwrap();
+        let found = file_variables(&["A=1\nB=1\nA=2", "A=3\nC=3"].map(str::to_owned));
         let expected = [("A", "2"), ("B", "1"), ("C", "3")];
         assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     }

@@ -1,0 +1,150 @@
+//! Pulls from the built-in registry, without any configuration of the container engine.
+//!
+//! ```text
+//! engine ─ HTTP on loopback ─► endpoint ─► source ─ gRPC with the host's credential ─► any controller
+//! ```
+//!
+//! Each pull has its own port, password and connections, and serves one image. `docs/adr/0045-host-pulls.md` has the reasons.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_process::entropy::Entropy;
+use berth_process::shutdown::Shutdown;
+use berth_process::token::Signer;
+use berth_proto::agent::v1 as wire;
+use berth_proto::agent::v1::image_pulls_client::ImagePullsClient;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status};
+
+use crate::channels::Channels;
+use crate::controllers::Controllers;
+use crate::runtime::progress::PullProgress;
+use crate::runtime::{Error, Runtime, image_name};
+
+mod endpoint;
+mod source;
+
+use endpoint::Endpoint;
+use source::{Retry, Source};
+pub use wire::image_use::Workload;
+
+/// The built-in registry, as one instance reaches it.
+pub struct Registry {
+    /// The instance.
+    pub instance_id: String,
+    /// The session's controller, and the addresses of all.
+    pub controllers: Arc<Controllers>,
+    /// Opens connections.
+    pub channels: Arc<Channels>,
+    /// Signs requests.
+    pub signer: Signer,
+    /// For passwords, jitter and the choice of a controller.
+    pub entropy: Entropy,
+    /// Where the endpoints run.
+    pub shutdown: Shutdown,
+}
+
+/// Why an image was not resolved.
+#[derive(Debug)]
+pub(crate) enum Unresolved {
+    /// The workload may not use it, even if it is cached.
+    Denied(Error),
+    /// It does not exist, or no controller responded.
+    Failed(Error),
+}
+
+// === impl Registry ===
+
+impl Registry {
+    /// Identifies an image and its workload to the controllers.
+    pub(crate) fn image_use(&self, image: &str, workload: Workload) -> wire::ImageUse {
+        let container_instance_id = self.instance_id.clone();
+        wire::ImageUse { container_instance_id, image: image.to_owned(), workload: Some(workload) }
+    }
+
+    /// Authorises the use of an image and returns its digest, which is empty with `authorize_only`.
+    ///
+    /// Every launch calls this, so it uses the session's connection.
+    pub(crate) async fn resolve(
+        &self,
+        image_use: &wire::ImageUse,
+        authorize_only: bool,
+        limit: Duration,
+    ) -> Result<String, Unresolved> {
+        let request = wire::GetImageDigestRequest { image_use: Some(image_use.clone()), authorize_only };
+        let (deadline, mut retry) = (Instant::now() + limit, Retry::new(limit, &self.entropy));
+        let call = || async {
+            let (channel, signer) = self.controllers.session().await;
+            ImagePullsClient::with_interceptor(channel, signer).get_image_digest(request.clone()).await
+        };
+        let mut last = Status::unavailable(format!("no controller responded in {} seconds", limit.as_secs()));
+        while let Ok(response) = timeout_at(deadline, call()).await {
+            match response {
+                Ok(response) => return Ok(response.into_inner().digest),
+                Err(status) => last = status,
+            }
+            if !retry.pause(&last).await {
+                break;
+            }
+        }
+        let (image, cause) = (&image_use.image, last.message());
+        Err(match last.code() {
+            Code::PermissionDenied => {
+                Unresolved::Denied(Error::Refused(format!("pull access denied: {cause}")))
+            }
+            _ => Unresolved::Failed(Error::Refused(format!("failed to resolve ref {image}: {cause}"))),
+        })
+    }
+
+    /// Makes the engine pull the image with this digest and store it under [`image_name::by_digest`].
+    pub(crate) async fn pull(
+        &self,
+        runtime: &dyn Runtime,
+        image_use: &wire::ImageUse,
+        digest: &str,
+        progress: &PullProgress,
+    ) -> Result<(), Error> {
+        let image = &image_use.image;
+        let failed = |cause: &str| Error::Refused(format!("failed to pull {image}: {cause}"));
+        let endpoint = Endpoint::open(self.source(image_use), digest, &self.entropy, &self.shutdown)
+            .map_err(|error| failed(&format!("cannot listen on a loopback port: {error}")))?;
+        let (from, name) =
+            (format!("{}@{digest}", endpoint.repository()), image_name::by_digest(image, digest));
+        let pull = async {
+            match runtime.pull_as(&from, endpoint.credentials(), &name, progress).await {
+                // Docker downloads a layer once for all concurrent pulls, perhaps from the endpoint of an abandoned one.
+                Err(Error::Refused(text))
+                    if text.contains("connection refused") && endpoint.was_reached() =>
+                {
+                    runtime.pull_as(&from, endpoint.credentials(), &name, progress).await
+                }
+                pulled => pulled,
+            }
+        };
+        // Cancel-safe: Docker abandons a pull whose client has left, and the token stays cancelled.
+        let pulled = tokio::select! {
+            pulled = pull => pulled,
+            () = endpoint.aborted() => Err(Error::Refused(String::new())),
+        };
+        pulled.map_err(|error| match (error, endpoint.failure()) {
+            (error @ Error::Unavailable(_), _) => error,
+            (_, Some(cause)) => failed(&cause),
+            (error, None) if endpoint.was_reached() => {
+                failed(&error.to_string().replace(&endpoint.repository(), image_name::repository(image)))
+            }
+            (error, None) => failed(&format!(
+                "the container engine must share the agent's network namespace to reach its loopback port: {error}"
+            )),
+        })
+    }
+
+    /// Separate connections keep layers from delaying the session's heartbeats.
+    fn source(&self, image_use: &wire::ImageUse) -> Source {
+        let channels = self.controllers.names().into_iter().map(|address| self.channels.apart(&address));
+        Source::new(channels, &self.signer, image_use.clone(), self.entropy.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests;

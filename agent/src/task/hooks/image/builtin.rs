@@ -1,0 +1,151 @@
+//! Images of the built-in registry: the same pull behaviours, with a controller's authorisation for every use.
+//!
+//! A denial also applies to a cached image. Any other failure falls back to the cached one, as for other registries.
+
+use std::sync::Arc;
+
+use berth_proto::agent::v1::ImageUse;
+use berth_proto::ecs::v1::DockerPullPolicy;
+
+use super::{Images, Origin, PullBehavior, never_pulls};
+use crate::limits::{CACHED_IMAGE_TIMEOUT, IMAGE_RESOLVE_TIMEOUT};
+use crate::pull::{Registry, Unresolved, Workload};
+use crate::runtime::progress::PullProgress;
+use crate::runtime::{Error, Image, image_name};
+
+// === impl Images ===
+
+impl Images {
+    /// Connects it to the built-in registry.
+    pub fn pull_builtin_with(&self, registry: Registry) {
+        // Only the first call counts, and there is one.
+        let _ = self.registry.set(registry);
+    }
+
+    /// Like [`Self::ensure_by`]. Afterwards the host has the image under [`image_name::local`].
+    pub async fn ensure_builtin(
+        self: &Arc<Self>,
+        policy: DockerPullPolicy,
+        reference: &str,
+        workload: Workload,
+    ) -> Result<Image, Error> {
+        if image_name::is_reserved(reference) {
+            return Err(Error::Refused(format!("the tag of {reference} is reserved for the agent")));
+        }
+        let (registry, local) = (self.registry()?, image_name::local(reference));
+        let mut cached = self.runtime.image(&local).await?.filter(|_| self.behavior != PullBehavior::Always);
+        if let Some((cached, digest)) = cached.as_mut().zip(image_name::digest(reference)) {
+            digest.clone_into(&mut cached.digest);
+        }
+        let is_current = policy != DockerPullPolicy::Unspecified || self.may_use(reference);
+        let reused = cached.clone().filter(|_| is_current);
+        if reused.is_none() && policy == DockerPullPolicy::Never {
+            return Err(never_pulls(reference));
+        }
+        let image_use = registry.image_use(reference, workload);
+        let limit = if cached.is_some() { CACHED_IMAGE_TIMEOUT } else { IMAGE_RESOLVE_TIMEOUT };
+        let result = match (registry.resolve(&image_use, reused.is_some(), limit).await, reused) {
+            (Err(Unresolved::Denied(error)), _) => return Err(error),
+            (Err(Unresolved::Failed(error)), _) => Err(error),
+            (Ok(_), Some(reused)) => Ok(reused),
+            (Ok(digest), None) => {
+                let origin = Origin::Builtin(digest.clone());
+                self.share(reference, origin, |progress| self.clone().fetch(image_use, digest, progress))
+                    .await
+            }
+        };
+        let image = match (result, cached) {
+            (Ok(image), _) => image,
+            (Err(error @ Error::Unavailable(_)), _) | (Err(error), None) => return Err(error),
+            (Err(error), Some(cached)) => {
+                tracing::info!(image = reference, error = %error, "cannot pull the image; using the cached one");
+                cached
+            }
+        };
+        self.note_use(&local).await;
+        self.note_use(&image_name::by_digest(reference, &image.digest)).await;
+        Ok(image)
+    }
+
+    fn registry(&self) -> Result<&Registry, Error> {
+        self.registry.get().ok_or_else(|| Error::Refused("the built-in registry is unavailable".to_owned()))
+    }
+
+    /// Downloads the image with this digest unless the host has it, and points the reference's tag to it.
+    async fn fetch(
+        self: Arc<Self>,
+        image_use: ImageUse,
+        digest: String,
+        progress: Arc<PullProgress>,
+    ) -> Result<Image, Error> {
+        let reference = image_use.image.as_str();
+        let name = image_name::by_digest(reference, &digest);
+        let image = match self.runtime.image(&name).await? {
+            Some(image) => image,
+            None => {
+                let _permit = self.permits.acquire().await;
+                self.registry()?.pull(&*self.runtime, &image_use, &digest, &progress).await?;
+                let image = self.runtime.image(&name).await?;
+                let image = image.ok_or_else(|| Error::NotFound(format!("No such image: {reference}")))?;
+                self.note_pull(&name, None, &image).await;
+                image
+            }
+        };
+        if image_name::digest(reference).is_none() {
+            let before = self.runtime.image(reference).await?;
+            if before.as_ref().is_none_or(|before| before.id != image.id) {
+                self.runtime.tag(&name, reference).await?;
+            }
+            self.note_pull(reference, before.as_ref(), &image).await;
+        }
+        Ok(Image { digest, ..image })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_process::clock::Clock;
+    use berth_process::entropy::Entropy;
+    use berth_process::net::Connector;
+    use berth_process::shutdown::Shutdown;
+    use berth_process::token::Signer;
+
+    use super::*;
+    use crate::channels::Channels;
+    use crate::ledger::{Ledger, memory};
+    use crate::runtime::sim::{self, Sim};
+
+    /// Without any controller. The simulated runtime has every image.
+    async fn ensure(behavior: PullBehavior, reference: &str) -> Result<String, String> {
+        let (clock, entropy) = (Clock::simulated(0), Entropy::seeded(1));
+        let runtime = Arc::new(Sim::new(sim::Options::default(), clock.clone(), entropy.clone()));
+        let (ledger, _) =
+            Ledger::open(Box::new(memory::Shared::default()), Arc::default(), &entropy).await.unwrap();
+        let images = Images::new(behavior, 1, runtime, Arc::new(ledger), clock.clone(), Vec::new());
+        images.pull_builtin_with(Registry {
+            instance_id: "i".to_owned(),
+            controllers: Arc::default(),
+            channels: Arc::new(Channels::new(Connector::tcp(None))),
+            signer: Signer::new("BKA", "secret", clock),
+            entropy,
+            shutdown: Shutdown::new(),
+        });
+        let image =
+            images.ensure_builtin(DockerPullPolicy::Unspecified, reference, Workload::TaskId("t".to_owned()));
+        image.await.map(|image| image.digest).map_err(|error| error.to_string())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_controller_a_cached_image_is_used_unless_the_behaviour_is_always() {
+        assert_eq!(ensure(PullBehavior::Default, "host/web@sha256:ab").await.as_deref(), Ok("sha256:ab"));
+        assert!(ensure(PullBehavior::Default, "host/web:1").await.is_ok());
+        let error = ensure(PullBehavior::Always, "host/web@sha256:ab").await.unwrap_err();
+        assert!(error.ends_with("no controller responded in 120 seconds"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tag_cannot_pose_as_a_digest() {
+        let error = ensure(PullBehavior::Default, "host/web:berth-sha256-ab").await.unwrap_err();
+        assert!(error.contains("is reserved"), "{error}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Whether a workload may pull from a repository of the built-in registry.
+//!
+//! Its execution role is checked as for secrets. Without one the host pulls, as with ECS's EC2 launch type. A host may pull
+//! from every repository whose policy does not deny it.
+
+use std::sync::LazyLock;
+
+use berth_model::access::role_name;
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::container_instance::ContainerInstance;
+use berth_model::iam::policy::{Attached, Context, Document, Policies};
+use berth_model::state::View;
+
+use super::evaluate::{Identity, denial};
+use super::needs::{Need, Rule};
+use super::resources;
+use crate::api::audit::record::{CallRecord, Verdict};
+
+const ACTIONS: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
+
+/// The role that hosts appear as in repository policies. Source: the default name of ECS's instance role.
+const HOST_ROLE: &str = "ecsInstanceRole";
+
+static HOST_POLICY: LazyLock<Document> = LazyLock::new(|| {
+    Document::stored(
+        r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"ecr:*","Resource":"*"}]}"#,
+    )
+});
+
+/// Who pulls.
+pub(crate) struct Puller<'a> {
+    /// The execution role, as a name or an ARN.
+    pub(crate) role: Option<&'a str>,
+    /// The name of the role's session: a task's ID, or `prefetch`.
+    pub(crate) session: &'a str,
+    pub(crate) instance: &'a ContainerInstance,
+    /// The state of the instance's region.
+    pub(crate) home: &'a View,
+    pub(crate) deployment: &'a View,
+}
+
+// === impl Puller ===
+
+impl Puller<'_> {
+    /// Returns the first denial.
+    pub(crate) fn check(
+        &self,
+        repository: &str,
+        now: Timestamp,
+        record: Option<&CallRecord>,
+    ) -> Result<(), ApiError> {
+        let (role, scope) = (self.role.map(role_name), self.home.scope());
+        let mut identity = match role {
+            Some(role) => {
+                let mut identity = Identity::of_role(role, self.session, self.deployment);
+                let task = format_args!("task/{}/{}", self.instance.cluster, self.session);
+                identity.require_trust(role, &resources::arn("ecs", task, self.home));
+                identity
+            }
+            None => self.host(),
+        };
+        identity.context.set_time(now);
+        identity.context.set("aws:RequestedRegion", scope.region.as_str());
+        identity.context.set("aws:ResourceAccount", scope.account.as_str());
+        identity.context.set("aws:SecureTransport", "true");
+        let resource = resources::repository(repository, self.home);
+        for action in ACTIONS {
+            let need = Need { action: action.to_owned(), resource: resource.clone(), rule: Rule::Policies };
+            let check = identity.check(need).expect("only foreign needs are skipped");
+            let denied = (check.verdict == Verdict::Denied).then(|| denial(&identity.arn, &check));
+            match (record, role) {
+                (Some(record), Some(role)) => record.note_for(role, check),
+                (Some(record), None) if denied.is_some() => record.note(check),
+                _ => {}
+            }
+            if let Some(denied) = denied {
+                return Err(ApiError::new(Exception::AccessDenied, denied));
+            }
+        }
+        Ok(())
+    }
+
+    fn host(&self) -> Identity<'_> {
+        let (scope, id) = (self.deployment.scope(), self.instance.id);
+        let role_arn = format!("arn:{}:iam::{}:role/{HOST_ROLE}", scope.partition, scope.account);
+        let mut context = Context::default();
+        context.set("aws:PrincipalArn", role_arn.as_str());
+        context.set("aws:PrincipalAccount", scope.account.as_str());
+        let identity = vec![Attached { name: HOST_ROLE, document: &HOST_POLICY }];
+        Identity {
+            deployment: self.deployment,
+            arn: format!("arn:{}:sts::{}:assumed-role/{HOST_ROLE}/{id}", scope.partition, scope.account),
+            role_arn: Some(role_arn),
+            policies: Policies { identity, ..Policies::default() },
+            context,
+            is_unrestricted: false,
+            is_audited: false,
+            home: None,
+            disabled: None,
+        }
+    }
+}
