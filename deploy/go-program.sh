@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a program that tests need from the Go module proxy into a folder of the build, and prints that folder, which can
 # stand in PATH:
-#   go-program.sh session-manager-plugin | pebble | h2spec | runsc [--if-there]
+#   go-program.sh session-manager-plugin | pebble | h2spec | oci-conformance | runsc [--if-there]
 # Needs Go, which nothing else here does. Quick when it is there, and with --if-there when it is not: then it fails.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -21,6 +21,10 @@ pebble)
 h2spec)
     WANTED=tests/e2e/h2spec
     PACKAGE=github.com/summerwind/h2spec/cmd/h2spec
+    ;;
+oci-conformance)
+    WANTED=tests/api/oci-conformance
+    PACKAGE=github.com/opencontainers/distribution-spec/conformance
     ;;
 runsc)
     WANTED=tests/e2e/runsc

@@ -38,6 +38,7 @@ TOOLS
 git git
 faketime faketime
 jq jq
+skopeo skopeo
 tc iproute2
 musl-gcc musl-tools
 nsenter util-linux
@@ -145,7 +146,7 @@ check_engine() {
 build_tools_of_tests() {
     ./go-program.sh session-manager-plugin >/dev/null ||
         say "AWS's session-manager-plugin could not be built, which needs Go: the test that needs it will be skipped"
-    for program in pebble h2spec; do
+    for program in pebble h2spec oci-conformance; do
         ./go-program.sh "$program" >/dev/null ||
             say "$program could not be built, which needs Go: the test that needs it will be skipped"
     done
@@ -161,6 +162,10 @@ bring_tools_of_tests() {
         say "busybox could not be fetched: the tests that need it will be skipped"
     ./conda-program.sh docker-compose docker-compose >/dev/null ||
         say "Docker Compose could not be installed: the tests that compare with it will be skipped"
+    ./conda-program.sh seaweedfs=4.18 weed >/dev/null ||
+        say "SeaweedFS could not be installed: the test of the S3-compatible blob store will be skipped"
+    ./conda-program.sh opentofu=1.11.5 tofu >/dev/null ||
+        say "OpenTofu could not be installed: the test of its S3 backend will be skipped"
     ./axe.sh >/dev/null || say "axe-core could not be fetched, which needs npm: the test of the console will be skipped"
     ./aws-clients.sh >/dev/null || say "the AWS clients could not be installed: the tests that need them will be skipped"
     wait

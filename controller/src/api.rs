@@ -34,6 +34,7 @@ pub(crate) mod authorization;
 pub mod dependencies;
 pub mod edge;
 pub(crate) mod error;
+mod exclusive;
 pub(crate) mod handlers;
 pub mod lengths;
 pub(crate) mod load;
@@ -106,7 +107,11 @@ pub struct Parts {
     pub aws_address: String,
     /// Whether they are to speak TLS there.
     pub aws_tls: bool,
-    /// The registry that clients of ECR are let into.
+    /// The content of images and objects.
+    pub blobs: crate::store::blobs::Blobs,
+    /// The host in the `repositoryUri` of the built-in registry.
+    pub registry_host: String,
+    /// The outside registry for which GetAuthorizationToken returns credentials instead.
     pub registry: Option<dependencies::Registry>,
     /// Ends what goes on after a call.
     pub shutdown: Shutdown,

@@ -18,7 +18,7 @@ use crate::services;
 use crate::services::acm::acme::Issuer;
 use crate::services::cloudwatch::alarm_action;
 use crate::services::ecs::webhook;
-use crate::services::{host, volume};
+use crate::services::{ecr, host, volume};
 
 /// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);
@@ -29,12 +29,15 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The reconcilers that run here now, if this controller leads.
 pub type Current = Arc<watch::Sender<Option<Reconcilers>>>;
 
+/// The background jobs of services.
+pub(crate) type Workers = (volume::Worker, host::Worker, ecr::Worker);
+
 /// Leads whenever it is this controller's turn, until the consensus ends.
 pub(crate) async fn run(
     consensus: Consensus,
     context: Context,
     begin: impl Fn() + Send + Sync,
-    (web, issuer, (volumes, keys)): (Web, Option<Issuer>, (volume::Worker, host::Worker)),
+    (web, issuer, (volumes, keys, images)): (Web, Option<Issuer>, Workers),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -65,6 +68,7 @@ pub(crate) async fn run(
         }
         epoch.spawn("volumes", OnError::Shutdown, volumes.clone().run(epoch.clone()));
         epoch.spawn("key rotation", OnError::Shutdown, keys.clone().run(epoch.clone()));
+        epoch.spawn("image garbage collection", OnError::Shutdown, images.clone().collect(epoch.clone()));
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);

@@ -24,6 +24,7 @@ pub mod protocol;
 pub mod raft;
 pub mod reconcile;
 pub mod region;
+pub mod registry;
 pub mod samples;
 pub mod services;
 pub mod session;

@@ -313,3 +313,18 @@ pub const LOGIN_ATTEMPTS: u32 = 10;
 pub const LOGIN_ADDRESSES: usize = 10_000;
 /// See above.
 pub const LOGIN_PERIOD: Duration = Duration::from_secs(60);
+
+/// Blobs that a controller sends to agents at a time. Further requests wait in order.
+pub const IMAGE_DOWNLOADS: usize = 32;
+/// The same with those that wait: 1,000 hosts with four pulls of three layers. Beyond it agents try another controller.
+pub const IMAGE_DOWNLOAD_REQUESTS: usize = 12_000;
+/// After this many bytes a download yields to one that is waiting.
+pub const IMAGE_SLICE_BYTES: usize = 8 << 20;
+/// The largest message of a download.
+pub const IMAGE_CHUNK_BYTES: usize = 256 << 10;
+/// A download loses its slot if its agent does not read, or its blob does not open, for this long.
+pub const IMAGE_SLOT_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A download fails, and its agent tries another controller, if the blob store returns nothing for this long.
+pub const IMAGE_READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often an agent hears from a download that has no data to send.
+pub const IMAGE_HEARTBEAT: Duration = Duration::from_secs(5);

@@ -24,6 +24,7 @@ mod elbv2;
 pub(crate) mod host;
 mod iam;
 mod logs;
+pub(crate) mod s3;
 mod scheduling;
 mod secretsmanager;
 mod servicediscovery;
@@ -49,6 +50,7 @@ pub(crate) static ALL: &[&Definition] = &[
     &host::definition::SERVICE,
     &iam::definition::SERVICE,
     &logs::definition::SERVICE,
+    &s3::definition::SERVICE,
     &secretsmanager::definition::SERVICE,
     &servicediscovery::definition::SERVICE,
     &ssm::definition::SERVICE,

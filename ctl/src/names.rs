@@ -14,6 +14,12 @@ pub(crate) fn short_id(arn: &str) -> &str {
     id.get(..SHORT_ID).unwrap_or(id)
 }
 
+/// The first digits of a digest, as Docker shows them.
+pub(crate) fn short_digest(digest: &str) -> &str {
+    let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
+    hex.get(..SHORT_ID).unwrap_or(hex)
+}
+
 /// The cluster that the ARN of a task, a service or an instance names.
 pub(crate) fn cluster_of(arn: &str) -> Option<&str> {
     let resource = arn.strip_prefix("arn:")?.splitn(5, ':').nth(4)?;

@@ -41,4 +41,6 @@ pub enum Change {
     Alarm(String),
     /// The history that `berth events` shows has new entries.
     History,
+    /// A repository or one of its images changed.
+    Repository(String),
 }

@@ -223,6 +223,10 @@ pub enum Command {
     Access(crate::access::Command),
     /// Changes hosts and join tokens, or rotates keys.
     Host(Box<crate::host::Command>),
+    /// Changes repositories and images.
+    Ecr(Box<crate::ecr::Command>),
+    /// Changes buckets and objects.
+    S3(Box<crate::s3::Command>),
 }
 
 /// A command for a region.

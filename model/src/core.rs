@@ -1,6 +1,7 @@
 //! Types and functions that all services share. Nothing here imports a service or the state.
 
 pub mod arn;
+pub mod digest;
 pub mod enums;
 pub mod error;
 pub mod id;

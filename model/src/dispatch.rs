@@ -117,6 +117,8 @@ impl Context<'_> {
             Command::Gateway(command) => gateway::apply(self, command),
             Command::Discovery(command) => servicediscovery::apply::apply(self, command),
             Command::Autoscaling(command) => application_autoscaling::apply::apply(self, command),
+            Command::Ecr(command) => crate::ecr::apply::apply(self, command),
+            Command::S3(command) => crate::s3::apply::apply(self, command),
             Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
             Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
             Command::NoteStandings(notes) => elbv2::apply::note(self, notes),

@@ -46,7 +46,10 @@ pub fn text(text: &str) -> usize {
         pattern.matches(text);
         pattern.matches(r#"{"a": [{"b": 1}, "two words"]}"#);
     }
+    crate::ecr::name::split_image(text);
     let read = [
+        crate::ecr::manifest::Manifest::parse(text.as_bytes(), None).is_ok(),
+        crate::ecr::lifecycle::Policy::parse(text).is_ok(),
         schedule.is_ok(),
         rule.is_ok(),
         search.is_ok(),

@@ -15,7 +15,7 @@ use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 13;
+pub const KNOWN: u32 = 14;
 
 // === impl State ===
 
@@ -94,6 +94,7 @@ impl Command {
             Self::SetInstanceHealth(..) => 12,
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
+            Self::Ecr(_) | Self::S3(_) => 14,
             Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,
             Self::StartTasks(StartTasks { tasks, .. }) | Self::QueueTasks(QueueTasks { tasks, .. })
                 if tasks.iter().any(|task| !task.scheduling.volumes.is_empty()) =>

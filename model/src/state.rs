@@ -129,6 +129,12 @@ pub struct State {
     /// Hosts and join tokens.
     #[serde(default, skip_serializing_if = "crate::host::Tables::is_empty")]
     pub(crate) hosts: crate::host::Tables,
+    /// Repositories and images.
+    #[serde(default, skip_serializing_if = "crate::ecr::Tables::is_empty")]
+    pub(crate) ecr: crate::ecr::Tables,
+    /// Buckets and objects. The deployment's.
+    #[serde(default, skip_serializing_if = "crate::s3::Tables::is_empty")]
+    pub(crate) s3: crate::s3::Tables,
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,

@@ -109,8 +109,11 @@ pub fn init(config: &Config) -> Result<Guard, Error> {
 /// What is logged, but never what this library writes below INFO: every request to the container engine, with the secrets
 /// and the credentials of tasks in it.
 fn filter<S: Subscriber>(log: &str) -> Result<impl Filter<S> + use<S>, ParseError> {
-    let tells_secrets =
-        |record: &Metadata<'_>| record.target().starts_with("bollard") && *record.level() > Level::INFO;
+    // s3s logs secrets at DEBUG, and every client's mistake at ERROR.
+    let tells_secrets = |record: &Metadata<'_>| {
+        record.target().starts_with("s3s")
+            || (record.target().starts_with("bollard") && *record.level() > Level::INFO)
+    };
     Ok(EnvFilter::try_new(log)?.and(filter_fn(move |record| !tells_secrets(record))))
 }
 

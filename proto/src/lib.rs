@@ -94,9 +94,19 @@ pub mod audit {
     version!(v1, "berth.audit.v1");
 }
 
-/// The part of the ECR API that lets clients into a registry.
+/// The image registry: the part of the ECR API that is served.
 pub mod ecr {
     version!(v1, "berth.ecr.v1");
+}
+
+/// Buckets and objects: the part of S3 that deployment tools need.
+pub mod s3 {
+    version!(v1, "berth.s3.v1");
+}
+
+/// Blob replication between controllers.
+pub mod blob {
+    version!(v1, "berth.blob.v1");
 }
 
 /// Parameters: the part of the Systems Manager API that task definitions refer to.

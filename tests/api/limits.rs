@@ -15,7 +15,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use crate::clients::Clients;
 
 /// Packages of the schema that are not AWS services.
-const OWN: [&str; 8] = ["admin", "agent", "audit", "host", "peer", "scheduler", "traffic", "volume"];
+const OWN: [&str; 9] = ["admin", "agent", "audit", "blob", "host", "peer", "scheduler", "traffic", "volume"];
 
 /// The AWS operations of the schema, as `PACKAGE.OPERATION`, and their requests.
 fn served() -> Vec<(String, MessageDescriptor)> {

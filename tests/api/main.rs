@@ -16,6 +16,8 @@ mod iam;
 mod limits;
 mod manual;
 mod regions;
+mod registry;
+mod s3;
 mod sdk;
 
 use std::time::Duration;

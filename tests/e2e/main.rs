@@ -6,7 +6,9 @@
 
 mod agents;
 mod audit;
+mod blobs;
 mod blue_green;
+mod build;
 mod command_line;
 mod compose;
 mod compose_settings;
@@ -36,6 +38,7 @@ mod logs;
 mod names;
 mod placement;
 mod ports;
+mod pull;
 mod queue;
 mod recovery;
 mod rollback;

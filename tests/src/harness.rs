@@ -16,10 +16,12 @@ pub mod fleet;
 pub mod hosts;
 pub mod http;
 pub mod log_scan;
+pub mod oci;
 pub mod package;
 pub mod probe;
 pub mod registry;
 pub mod requirement;
+pub mod seaweed;
 pub mod slot;
 pub mod software;
 pub mod wait;
@@ -28,5 +30,5 @@ pub mod watchdog;
 pub use requirement::{
     require_aws_clients, require_browser, require_busybox, require_docker, require_go_program, require_hosts,
     require_netem, require_nfs, require_quotas, require_registry, require_runsc, require_session_plugin,
-    require_shell_image, require_wireguard,
+    require_shell_image, require_skopeo, require_tofu, require_wireguard,
 };

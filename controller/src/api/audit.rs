@@ -90,7 +90,8 @@ pub(crate) async fn record(
     let principal = request.extensions().get::<Principal>();
     let is_peer = principal.is_some_and(|principal| principal.role == Role::Peer);
     let operation = operation::at(request.uri().path());
-    let Some(operation) = operation.filter(|operation| !(is_peer && operation.package == "peer")) else {
+    let is_internal = |package: &str| is_peer && ["peer", "blob"].contains(&package);
+    let Some(operation) = operation.filter(|operation| !is_internal(&operation.package)) else {
         return next.run(request).await;
     };
     let call = Call {

@@ -142,6 +142,17 @@ impl Authenticator {
         self.sealing_key.unseal_stored(id, sealed)
     }
 
+    /// As [`Self::unseal`], for a token that a caller presents. Retired keys are not tried.
+    pub(crate) fn unseal_token(&self, subject: &str, sealed: &[u8]) -> Option<String> {
+        self.sealing_key.unseal(subject, sealed)
+    }
+
+    /// Who holds a token with these claims, if they are still valid.
+    pub(crate) fn holder(&self, claims: Claims) -> Result<Principal, Error> {
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms());
+        Principal::of_claims(Arc::new(claims), &self.consensus.view(), now)
+    }
+
     /// Who signed a token.
     pub(crate) fn principal(&self, token: &str) -> Result<Principal, Error> {
         let id = token::access_key_id(token).map_err(Unauthenticated::from)?;

@@ -35,6 +35,7 @@ mod evaluate;
 pub(crate) mod execution;
 mod needs;
 mod operations;
+pub(crate) mod pull;
 pub(crate) mod resources;
 mod workload;
 

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use berth_model::command::Rejection;
-use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::error::{ApiError, EcrError, Exception, S3Error};
 use berth_process::token;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -123,6 +123,8 @@ fn refused(refusal: &ApiError) -> Status {
 /// The kind that gRPC clients act on.
 fn code_of(exception: Exception) -> Code {
     match exception {
+        Exception::Ecr(error) => code_of_ecr(error),
+        Exception::S3(error) => code_of_s3(error),
         Exception::InvalidParameter => Code::InvalidArgument,
         Exception::Client
         | Exception::ClusterContainsContainerInstances
@@ -242,6 +244,56 @@ fn code_of(exception: Exception) -> Code {
         }
         Exception::SessionTimeout => Code::DeadlineExceeded,
         Exception::Server => Code::Internal,
+    }
+}
+
+fn code_of_ecr(error: EcrError) -> Code {
+    match error {
+        EcrError::RepositoryNotFound
+        | EcrError::ImageNotFound
+        | EcrError::UploadNotFound
+        | EcrError::LayersNotFound
+        | EcrError::ReferencedImagesNotFound
+        | EcrError::RepositoryPolicyNotFound
+        | EcrError::LifecyclePolicyNotFound
+        | EcrError::LifecyclePolicyPreviewNotFound
+        | EcrError::PullThroughCacheRuleNotFound
+        | EcrError::SecretNotFound
+        | EcrError::ScanNotFound => Code::NotFound,
+        EcrError::RepositoryAlreadyExists
+        | EcrError::ImageAlreadyExists
+        | EcrError::ImageTagAlreadyExists
+        | EcrError::PullThroughCacheRuleAlreadyExists => Code::AlreadyExists,
+        EcrError::RepositoryNotEmpty
+        | EcrError::UnsupportedImageType
+        | EcrError::UnableToGetUpstreamImage
+        | EcrError::UnableToGetUpstreamLayer => Code::FailedPrecondition,
+        EcrError::InvalidLayer
+        | EcrError::InvalidLayerPart
+        | EcrError::ImageDigestDoesNotMatch
+        | EcrError::InvalidTagParameter => Code::InvalidArgument,
+        EcrError::TooManyTags => Code::ResourceExhausted,
+    }
+}
+
+fn code_of_s3(error: S3Error) -> Code {
+    match error {
+        S3Error::NoSuchBucket | S3Error::NoSuchKey | S3Error::NoSuchUpload => Code::NotFound,
+        S3Error::BucketAlreadyOwnedByYou => Code::AlreadyExists,
+        S3Error::BucketNotEmpty | S3Error::PreconditionFailed => Code::FailedPrecondition,
+        S3Error::InvalidBucketName
+        | S3Error::InvalidRange
+        | S3Error::InvalidPart
+        | S3Error::InvalidPartOrder
+        | S3Error::InvalidTag
+        | S3Error::EntityTooLarge
+        | S3Error::EntityTooSmall
+        | S3Error::BadDigest
+        | S3Error::IncompleteBody
+        | S3Error::MetadataTooLarge
+        | S3Error::KeyTooLong
+        | S3Error::MalformedPolicy => Code::InvalidArgument,
+        S3Error::TooManyBuckets | S3Error::InsufficientStorage => Code::ResourceExhausted,
     }
 }
 

@@ -18,6 +18,7 @@ use super::auth::grant::Sessions;
 use super::auth::oidc::Providers;
 use super::auth::{Authenticator, Principal};
 use super::error::{Error, Unauthenticated};
+use super::exclusive::Exclusive;
 use super::load::Load;
 use super::{Basis, Parts, ProposeError};
 use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
@@ -40,6 +41,12 @@ pub(crate) struct Shared {
     pub(crate) providers: Providers,
     /// Limits concurrent GetMetricData calls.
     pub(crate) metric_reads: Arc<Semaphore>,
+    /// Limits the blobs that are being sent to agents.
+    pub(crate) image_downloads: Arc<Semaphore>,
+    /// Limits those together with the ones that wait.
+    pub(crate) image_download_requests: Arc<Semaphore>,
+    /// The downloads of the pull-through cache.
+    pub(crate) fetches: Exclusive,
 }
 
 /// Who calls, and in which region; `None` is the deployment's own.
@@ -89,6 +96,9 @@ impl Handlers {
             sessions: Sessions::default(),
             providers,
             metric_reads: Arc::new(Semaphore::new(METRIC_READS)),
+            image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
+            image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
+            fetches: Exclusive::default(),
         }))
     }
 

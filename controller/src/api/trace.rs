@@ -21,6 +21,7 @@ const TRACEPARENT: &str = "traceparent";
 
 /// Calls of controllers among themselves are thousands a second and say little: only a debugger wants to see them.
 const PEERS: &str = "/berth.peer.v1.Peers/";
+const BLOBS: &str = "/berth.blob.v1.";
 
 /// The layer.
 pub(crate) async fn trace(request: Request, next: Next) -> Response {
@@ -64,7 +65,7 @@ fn crashed() -> Response {
 fn span(request: &Request) -> Span {
     let path = request.uri().path();
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
-    if path.starts_with(PEERS) {
+    if path.starts_with(PEERS) || path.starts_with(BLOBS) {
         return debug_span!(
             "peer_call",
             otel.kind = "server",

@@ -25,7 +25,7 @@ pub(crate) struct Collected {
 }
 
 /// Throws a body away, so that a client that is still sending it hears why it is refused.
-pub(super) async fn discard(body: Body) {
+pub(crate) async fn discard(body: Body) {
     let mut body = Limited::new(body, REQUEST_BYTES);
     let all = async { while let Some(Ok(_)) = body.frame().await {} };
     let _ = timeout(DISCARD_DEADLINE, all).await;

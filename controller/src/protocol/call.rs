@@ -2,7 +2,7 @@
 //! layers as every gRPC call.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use http::{HeaderMap, HeaderValue, Method, Request, header};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt, Full};
 use tonic::body::Body;
 use tonic::service::Routes;
@@ -30,7 +30,20 @@ pub(super) async fn call(
     caller: (Option<Principal>, Chosen, RequestId, Door),
     headers: &HeaderMap,
 ) -> Result<Bytes, Fault> {
-    let body = begin(routes, operation, message, caller, headers).await?;
+    call_with(routes, &operation.path, message, caller, (headers, Extensions::new())).await
+}
+
+/// The same for the method at `path`, whose handler also gets these extensions.
+pub(super) async fn call_with(
+    routes: &Routes,
+    path: &str,
+    message: &[u8],
+    caller: (Option<Principal>, Chosen, RequestId, Door),
+    (headers, extensions): (&HeaderMap, Extensions),
+) -> Result<Bytes, Fault> {
+    let mut request = request(path, message, caller, headers);
+    request.extensions_mut().extend(extensions);
+    let body = send(routes, request).await?;
     let body = body.collect().await.map_err(|status| Fault::from(&status))?;
     if let Some(status) = body.trailers().and_then(refused) {
         return Err(Fault::from(&status));
@@ -50,7 +63,10 @@ pub(super) async fn begin(
     caller: (Option<Principal>, Chosen, RequestId, Door),
     headers: &HeaderMap,
 ) -> Result<Body, Fault> {
-    let request = request(operation, message, caller, headers);
+    send(routes, request(&operation.path, message, caller, headers)).await
+}
+
+async fn send(routes: &Routes, request: Request<Full<Bytes>>) -> Result<Body, Fault> {
     let response = match routes.clone().oneshot(request).await {
         Ok(response) => response,
         Err(never) => match never {},
@@ -62,7 +78,7 @@ pub(super) async fn begin(
 }
 
 fn request(
-    operation: &Operation,
+    path: &str,
     message: &[u8],
     (principal, region, id, door): (Option<Principal>, Chosen, RequestId, Door),
     headers: &HeaderMap,
@@ -73,7 +89,7 @@ fn request(
     frame.put_slice(message);
     let mut request = Request::new(Full::new(frame.freeze()));
     *request.method_mut() = Method::POST;
-    *request.uri_mut() = operation.path.parse().expect("names of the schema are a path");
+    *request.uri_mut() = path.parse().expect("names of the schema are a path");
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     if let Some(trace) = headers.get(TRACEPARENT) {
         request.headers_mut().insert(TRACEPARENT, trace.clone());

@@ -24,7 +24,7 @@ use crate::api::authorization::Authorizer;
 use crate::api::edge::RequestId;
 use crate::region::Chosen;
 
-pub(crate) use super::body::Room;
+pub(crate) use super::body::{Room, discard};
 pub(crate) use super::fault::Fault;
 
 /// What comes back.
@@ -63,6 +63,18 @@ pub(crate) async fn call(
         Err(status) => Err(Fault::from(&status)),
     });
     Ok(Answer::Parts(written.boxed()))
+}
+
+/// Calls the unary operation at `path` with a protobuf message, and returns the encoded response.
+pub(crate) async fn call_encoded(
+    routes: &Routes,
+    path: &str,
+    message: &[u8],
+    (principal, region, id): (Principal, Chosen, RequestId),
+    headers: &HeaderMap,
+) -> Result<Bytes, Fault> {
+    let operation = OPERATIONS.get(path).ok_or_else(|| Fault::not_served(path.trim_start_matches('/')))?;
+    call::call(routes, operation, message, (Some(principal), region, id, Door::default()), headers).await
 }
 
 /// Encodes a list of requests for the operation at `path`.

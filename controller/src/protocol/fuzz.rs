@@ -43,6 +43,7 @@ pub fn cbor(place: u16, body: &[u8]) -> bool {
 
 /// Any signature of any request by whom we do not know: it is refused. Gives whether it could be read.
 pub fn signature(value: &str, date: &str, body: &[u8]) -> bool {
+    super::s3::fuzz(value, body);
     let Ok(authorization) = Authorization::parse(value) else { return false };
     let request = http::Request::post("/").header("host", "berth").header(DATE, date).body(());
     let Ok(request) = request else { return false };

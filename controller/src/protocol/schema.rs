@@ -1,6 +1,6 @@
 //! The schema as the AWS codecs walk it: built once from the descriptors, so that no call looks anything up by reflection.
 //!
-//! A new message or operation needs no code here. What cannot be said in AWS JSON (unsigned numbers, bytes) does not
+//! A new message or operation needs no code here. What cannot be said in AWS JSON (unsigned numbers) does not
 //! occur in the packages that are served, and a test says so. Members of Berth's own are left out: a client that checks
 //! what it reads would not know them. The console does know them: for it each message is here once more, whole, beside
 //! those of Berth's own packages.
@@ -68,7 +68,7 @@ pub(super) enum Shape {
     Double,
     /// Only in Berth's own packages, and written as a number.
     Unsigned,
-    /// Only in Berth's own packages, and written as base64.
+    /// Written as base64.
     Bytes,
     Enum(Spellings),
     Time,
@@ -263,7 +263,7 @@ impl Builder<'_> {
             Kind::Int64 => Shape::Int64,
             Kind::Double => Shape::Double,
             Kind::Uint32 | Kind::Uint64 if self.extent == Extent::Whole => Shape::Unsigned,
-            Kind::Bytes if self.extent == Extent::Whole => Shape::Bytes,
+            Kind::Bytes => Shape::Bytes,
             Kind::Enum(kind) => Shape::Enum(self.spellings(&kind)),
             Kind::Message(message) => match message.full_name() {
                 "google.protobuf.Timestamp" => Shape::Time,

@@ -57,7 +57,16 @@ impl Admin for Handlers {
                 ApiError::invalid(format!("{digits:?} is not a controller id: expected hexadecimal digits."))
             })
             .map_err(IntoStatus::into_status)?;
-        self.shared().parts.membership.remove(id).await.map_err(|error| match error {
+        let parts = &self.shared().parts;
+        let only_there = parts.blobs.only_on(id, parts.consensus.view()).await;
+        if only_there > 0 {
+            let message = format!(
+                "Controller {digits} has the only reachable copy of {only_there} blobs of images or S3 objects. Wait \
+                 until the other controllers have copied them: their metric berth_blobs_missing is then 0."
+            );
+            return Err(ApiError::client(message).into_status());
+        }
+        parts.membership.remove(id).await.map_err(|error| match error {
             RemoveError::Unknown(_) => ApiError::invalid(error.to_string()).into_status(),
             RemoveError::Refused(_) => ApiError::client(error.to_string()).into_status(),
             RemoveError::Unavailable(unavailable) => unavailable.into_status(),
@@ -92,18 +101,20 @@ impl Admin for Handlers {
         events::watch(self.shared(), region, request.into_inner()).await.map(Response::new)
     }
 
-    async fn save_backup(&self, _: Request<pb::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
+    async fn save_backup(&self, request: Request<pb::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
         let shared = self.shared();
         let view = shared.linearized_view(None).await.map_err(IntoStatus::into_status)?;
-        let (generation, now) = (shared.parts.consensus.generation(), shared.now());
-        let encoded = tokio::task::spawn_blocking(move || backup::encode(&view, generation, now)).await;
-        let encoded = encoded.map_err(|ended| Status::internal(ended.to_string()))?;
-        let parts = (0..encoded.len()).step_by(BACKUP_PART_BYTES);
-        let parts = parts.map(move |at| {
-            let end = encoded.len().min(at + BACKUP_PART_BYTES);
-            Ok(pb::BackupPart { data: encoded[at..end].to_vec() })
+        let images = request.get_ref().include_images.then(|| shared.parts.blobs.clone());
+        let backup = backup::take(view, shared.parts.consensus.generation(), shared.now(), images).await;
+        let content = backup.map_err(|error| Status::internal(error.to_string()))?.content;
+        let parts = content.flat_map(|chunk| {
+            let part = |data: &[u8]| Ok(pb::BackupPart { data: data.to_vec() });
+            stream::iter(match chunk {
+                Ok(chunk) => chunk.chunks(BACKUP_PART_BYTES).map(part).collect(),
+                Err(error) => vec![Err(Status::unavailable(error.to_string()))],
+            })
         });
-        Ok(Response::new(stream::iter(parts).boxed()))
+        Ok(Response::new(parts.boxed()))
     }
 
     async fn create_access_key(

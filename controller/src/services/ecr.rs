@@ -1,61 +1,333 @@
-//! The way into the registry that the operator named, as ECR has it: the handler.
+//! ECR: the API of the built-in image registry. The OCI API in `crate::registry` calls these operations too.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::error::EcrError;
+use berth_model::ecr::validate::{self, cache, image, lifecycle, repository};
 use berth_proto::ecr::v1 as pb;
 use berth_proto::ecr::v1::registries_server::Registries;
-use berth_proto::secretsmanager::v1::GetSecretValueRequest;
-use serde::Deserialize;
 use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
 
+pub(crate) mod content;
 pub(super) mod definition;
+mod images;
+mod jobs;
+mod layers;
 mod permissions;
+pub(crate) mod token;
+pub(crate) mod upstream;
 
-/// For how long clients keep the answer. Source: ECR API, `GetAuthorizationToken`.
-const LASTS: std::time::Duration = std::time::Duration::from_secs(12 * 3_600);
-
-#[derive(Deserialize)]
-struct Credentials {
-    username: String,
-    password: String,
-}
+pub(crate) use jobs::Worker;
+pub(crate) use layers::upload_id;
 
 impl Registries for Handlers {
     async fn get_authorization_token(
         &self,
         request: Request<pb::GetAuthorizationTokenRequest>,
     ) -> Answer<pb::GetAuthorizationTokenResponse> {
-        let shared = self.shared();
-        let answer = self.read(request, |request, view| {
-            let Some(registry) = &shared.parts.registry else {
-                let text =
-                    "No registry is configured: start the controllers with --registry and --registry-secret.";
-                return Err(ApiError::new(Exception::UnsupportedFeature, text));
-            };
-            if let Some(other) = request.registry_ids.iter().find(|id| **id != view.scope().account) {
-                return Err(ApiError::invalid(format!("The registry with id '{other}' does not exist")));
-            }
-            let secret_id = Some(registry.secret.clone());
-            let asked = GetSecretValueRequest { secret_id, ..Default::default() };
-            let found = shared.secret(&asked, view)?;
-            let credentials = serde_json::from_str::<Credentials>(found.secret_string()).map_err(|_| {
-                let text =
-                    format!("The secret {} is not JSON with a username and a password.", registry.secret);
-                ApiError::new(Exception::Server, text)
-            })?;
-            let token = STANDARD.encode(format!("{}:{}", credentials.username, credentials.password));
-            let expires_at = shared.now().plus(LASTS);
-            Ok(pb::GetAuthorizationTokenResponse {
-                authorization_data: vec![pb::AuthorizationData {
-                    authorization_token: Some(token),
-                    expires_at: Some(expires_at.to_message()),
-                    proxy_endpoint: Some(registry.url.clone()),
-                }],
-            })
-        });
-        answer.await
+        token::issue(self, request).await
+    }
+
+    async fn create_repository(
+        &self,
+        request: Request<pb::CreateRepositoryRequest>,
+    ) -> Answer<pb::CreateRepositoryResponse> {
+        let host = &self.shared().parts.registry_host;
+        self.change(
+            request,
+            |request, view, admission| repository::create(request, host, view, admission),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn describe_repositories(
+        &self,
+        request: Request<pb::DescribeRepositoriesRequest>,
+    ) -> Answer<pb::DescribeRepositoriesResponse> {
+        let host = &self.shared().parts.registry_host;
+        self.read(request, |request, view| repository::describe(request, host, view)).await
+    }
+
+    async fn delete_repository(
+        &self,
+        request: Request<pb::DeleteRepositoryRequest>,
+    ) -> Answer<pb::DeleteRepositoryResponse> {
+        let host = &self.shared().parts.registry_host;
+        self.change(
+            request,
+            |request, view, _| repository::delete(request, host, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn put_image_tag_mutability(
+        &self,
+        request: Request<pb::PutImageTagMutabilityRequest>,
+    ) -> Answer<pb::PutImageTagMutabilityResponse> {
+        self.change(
+            request,
+            |request, view, _| repository::put_mutability(request, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn set_repository_policy(
+        &self,
+        request: Request<pb::SetRepositoryPolicyRequest>,
+    ) -> Answer<pb::SetRepositoryPolicyResponse> {
+        self.change(
+            request,
+            |request, view, _| repository::set_policy(request, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn get_repository_policy(
+        &self,
+        request: Request<pb::GetRepositoryPolicyRequest>,
+    ) -> Answer<pb::GetRepositoryPolicyResponse> {
+        self.read(request, |request, view| repository::get_policy(request, view)).await
+    }
+
+    async fn delete_repository_policy(
+        &self,
+        request: Request<pb::DeleteRepositoryPolicyRequest>,
+    ) -> Answer<pb::DeleteRepositoryPolicyResponse> {
+        self.change(
+            request,
+            |request, view, _| repository::delete_policy(request, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        self.change(request, |request, view, _| repository::tag(request, view), |response, _| Ok(response))
+            .await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        self.change(request, |request, view, _| repository::untag(request, view), |response, _| Ok(response))
+            .await
+    }
+
+    async fn list_tags_for_resource(
+        &self,
+        request: Request<pb::ListTagsForResourceRequest>,
+    ) -> Answer<pb::ListTagsForResourceResponse> {
+        self.read(request, |request, view| repository::list_tags(request, view)).await
+    }
+
+    async fn describe_registry(
+        &self,
+        request: Request<pb::DescribeRegistryRequest>,
+    ) -> Answer<pb::DescribeRegistryResponse> {
+        self.read(request, |_, view| {
+            Ok(pb::DescribeRegistryResponse { registry_id: validate::registry_id(view) })
+        })
+        .await
+    }
+
+    async fn batch_check_layer_availability(
+        &self,
+        request: Request<pb::BatchCheckLayerAvailabilityRequest>,
+    ) -> Answer<pb::BatchCheckLayerAvailabilityResponse> {
+        layers::check(self, request).await
+    }
+
+    async fn initiate_layer_upload(
+        &self,
+        request: Request<pb::InitiateLayerUploadRequest>,
+    ) -> Answer<pb::InitiateLayerUploadResponse> {
+        layers::initiate(self, request).await
+    }
+
+    async fn upload_layer_part(
+        &self,
+        request: Request<pb::UploadLayerPartRequest>,
+    ) -> Answer<pb::UploadLayerPartResponse> {
+        layers::upload(self, request).await
+    }
+
+    async fn complete_layer_upload(
+        &self,
+        request: Request<pb::CompleteLayerUploadRequest>,
+    ) -> Answer<pb::CompleteLayerUploadResponse> {
+        layers::complete(self, request).await
+    }
+
+    async fn get_download_url_for_layer(
+        &self,
+        request: Request<pb::GetDownloadUrlForLayerRequest>,
+    ) -> Answer<pb::GetDownloadUrlForLayerResponse> {
+        layers::download_url(self, request).await
+    }
+
+    async fn put_image(&self, request: Request<pb::PutImageRequest>) -> Answer<pb::PutImageResponse> {
+        images::put(self, request).await
+    }
+
+    async fn batch_get_image(
+        &self,
+        request: Request<pb::BatchGetImageRequest>,
+    ) -> Answer<pb::BatchGetImageResponse> {
+        images::get(self, request).await
+    }
+
+    async fn list_images(&self, request: Request<pb::ListImagesRequest>) -> Answer<pb::ListImagesResponse> {
+        self.read(request, |request, view| image::list(request, view)).await
+    }
+
+    async fn describe_images(
+        &self,
+        request: Request<pb::DescribeImagesRequest>,
+    ) -> Answer<pb::DescribeImagesResponse> {
+        self.read(request, |request, view| image::describe(request, view)).await
+    }
+
+    async fn list_image_referrers(
+        &self,
+        request: Request<pb::ListImageReferrersRequest>,
+    ) -> Answer<pb::ListImageReferrersResponse> {
+        self.read(request, |request, view| image::referrers(request, view)).await
+    }
+
+    async fn batch_delete_image(
+        &self,
+        request: Request<pb::BatchDeleteImageRequest>,
+    ) -> Answer<pb::BatchDeleteImageResponse> {
+        self.decide(request, |request, view, _| image::delete(request, view), |done| Ok(done.subject)).await
+    }
+
+    async fn put_lifecycle_policy(
+        &self,
+        request: Request<pb::PutLifecyclePolicyRequest>,
+    ) -> Answer<pb::PutLifecyclePolicyResponse> {
+        self.change(request, |request, view, _| lifecycle::put(request, view), |response, _| Ok(response))
+            .await
+    }
+
+    async fn get_lifecycle_policy(
+        &self,
+        request: Request<pb::GetLifecyclePolicyRequest>,
+    ) -> Answer<pb::GetLifecyclePolicyResponse> {
+        self.read(request, |request, view| lifecycle::get(request, view)).await
+    }
+
+    async fn delete_lifecycle_policy(
+        &self,
+        request: Request<pb::DeleteLifecyclePolicyRequest>,
+    ) -> Answer<pb::DeleteLifecyclePolicyResponse> {
+        self.change(request, |request, view, _| lifecycle::delete(request, view), |response, _| Ok(response))
+            .await
+    }
+
+    async fn start_lifecycle_policy_preview(
+        &self,
+        request: Request<pb::StartLifecyclePolicyPreviewRequest>,
+    ) -> Answer<pb::StartLifecyclePolicyPreviewResponse> {
+        self.change(
+            request,
+            |request, view, _| lifecycle::start_preview(request, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn get_lifecycle_policy_preview(
+        &self,
+        request: Request<pb::GetLifecyclePolicyPreviewRequest>,
+    ) -> Answer<pb::GetLifecyclePolicyPreviewResponse> {
+        self.read(request, |request, view| lifecycle::preview(request, view, self.shared().now())).await
+    }
+
+    async fn create_pull_through_cache_rule(
+        &self,
+        request: Request<pb::CreatePullThroughCacheRuleRequest>,
+    ) -> Answer<pb::CreatePullThroughCacheRuleResponse> {
+        self.change(
+            request,
+            |request, view, admission| cache::create(request, view, admission.now),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn update_pull_through_cache_rule(
+        &self,
+        request: Request<pb::UpdatePullThroughCacheRuleRequest>,
+    ) -> Answer<pb::UpdatePullThroughCacheRuleResponse> {
+        self.change(
+            request,
+            |request, view, admission| cache::update(request, view, admission.now),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn describe_pull_through_cache_rules(
+        &self,
+        request: Request<pb::DescribePullThroughCacheRulesRequest>,
+    ) -> Answer<pb::DescribePullThroughCacheRulesResponse> {
+        self.read(request, |request, view| cache::describe(request, view)).await
+    }
+
+    async fn delete_pull_through_cache_rule(
+        &self,
+        request: Request<pb::DeletePullThroughCacheRuleRequest>,
+    ) -> Answer<pb::DeletePullThroughCacheRuleResponse> {
+        self.change(request, |request, view, _| cache::delete(request, view), |response, _| Ok(response))
+            .await
+    }
+
+    async fn validate_pull_through_cache_rule(
+        &self,
+        request: Request<pb::ValidatePullThroughCacheRuleRequest>,
+    ) -> Answer<pb::ValidatePullThroughCacheRuleResponse> {
+        upstream::validate(self, request).await
+    }
+
+    async fn put_image_scanning_configuration(
+        &self,
+        request: Request<pb::PutImageScanningConfigurationRequest>,
+    ) -> Answer<pb::PutImageScanningConfigurationResponse> {
+        self.change(
+            request,
+            |request, view, _| repository::put_scanning(request, view),
+            |response, _| Ok(response),
+        )
+        .await
+    }
+
+    async fn start_image_scan(
+        &self,
+        request: Request<pb::StartImageScanRequest>,
+    ) -> Answer<pb::StartImageScanResponse> {
+        self.read(request, |request, view| {
+            let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
+            Err(image::scan(request.image_id.as_ref(), repository, EcrError::UnsupportedImageType))
+        })
+        .await
+    }
+
+    async fn describe_image_scan_findings(
+        &self,
+        request: Request<pb::DescribeImageScanFindingsRequest>,
+    ) -> Answer<pb::DescribeImageScanFindingsResponse> {
+        self.read(request, |request, view| {
+            let repository = validate::find(request.registry_id(), request.repository_name(), view)?;
+            Err(image::scan(request.image_id.as_ref(), repository, EcrError::ScanNotFound))
+        })
+        .await
     }
 }

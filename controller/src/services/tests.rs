@@ -18,6 +18,7 @@ mod log;
 mod observed;
 mod permissions;
 mod protection;
+mod pull;
 mod scheduler;
 mod service;
 mod service_deployment;

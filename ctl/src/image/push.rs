@@ -20,8 +20,8 @@ use super::repository::Repository;
 use super::source::Source;
 use crate::context::Context;
 use crate::failure::{Failure, OrUsage as _};
+use crate::names::short_digest;
 use crate::progress::Progress;
-use crate::view::image::short_digest;
 
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";

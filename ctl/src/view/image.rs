@@ -3,7 +3,7 @@
 use berth_proto::ecr::v1::{ImageDetail, ImageUser};
 use indicatif::HumanBytes;
 
-use crate::names::{SHORT_ID, short_id};
+use crate::names::{short_digest, short_id};
 use crate::table::{Keep, Table};
 use crate::time::age;
 
@@ -28,12 +28,6 @@ pub(crate) fn table(images: &[ImageDetail], now_unix_ms: i64) -> Table {
         ]);
     }
     table
-}
-
-/// The first digits of a digest, as Docker shows them.
-pub(crate) fn short_digest(digest: &str) -> &str {
-    let hex = digest.split_once(':').map_or(digest, |(_, hex)| hex);
-    hex.get(..SHORT_ID).unwrap_or(hex)
 }
 
 /// Such as `default/web, default/api (rollback)`.

@@ -2,6 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
+mod ecr;
+mod s3;
+
+pub use ecr::EcrError;
+pub use s3::S3Error;
+
 /// An ECS exception. The controller's error table gives each its gRPC code and HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Exception {
@@ -243,6 +249,10 @@ pub enum Exception {
     InvalidFormat,
     /// An alarm is needed by another.
     ResourceConflict,
+    /// An exception that only ECR has.
+    Ecr(EcrError),
+    /// An error code that only S3 has.
+    S3(S3Error),
 }
 
 /// A refusal: which exception, and a text that says what was wrong with which input.
@@ -264,6 +274,8 @@ impl Exception {
     /// The name on the wire, such as `ClusterNotFoundException`.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Ecr(error) => error.name(),
+            Self::S3(error) => error.name(),
             Self::InvalidParameter => "InvalidParameterException",
             Self::Client => "ClientException",
             Self::ClusterNotFound => "ClusterNotFoundException",

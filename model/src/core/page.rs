@@ -42,11 +42,21 @@ pub const DEFAULT_RESULTS: usize = 100;
 
 /// Reads the paging members of a request whose pages have `default` entries unless it says otherwise.
 pub fn parse(next_token: Option<&str>, max_results: Option<i32>, default: usize) -> Result<Bounds, ApiError> {
+    parse_up_to(MAX_RESULTS, next_token, max_results, default)
+}
+
+/// As [`parse`], for an API whose pages have up to `most` entries.
+pub fn parse_up_to(
+    most: i32,
+    next_token: Option<&str>,
+    max_results: Option<i32>,
+    default: usize,
+) -> Result<Bounds, ApiError> {
     let limit = match max_results {
         None => default,
-        Some(asked @ 1..=MAX_RESULTS) => usize::try_from(asked).unwrap_or(default),
+        Some(asked) if (1..=most).contains(&asked) => usize::try_from(asked).unwrap_or(default),
         Some(asked) => {
-            let message = format!("maxResults must be between 1 and {MAX_RESULTS}, is {asked}.");
+            let message = format!("maxResults must be between 1 and {most}, is {asked}.");
             return Err(ApiError::invalid(message));
         }
     };

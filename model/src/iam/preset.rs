@@ -36,7 +36,8 @@ const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:Filt
 const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListTaskDefinition* \
     ecs:DescribeCapacityProviders ecs:ListAccountSettings acm:Describe* acm:List* application-autoscaling:Describe* \
     application-autoscaling:List* cloudwatch:Describe* cloudwatch:Get* cloudwatch:List* codedeploy:Get* \
-    codedeploy:List* ec2:Describe* elasticloadbalancing:Describe* logs:Describe* logs:List* \
+    codedeploy:List* ec2:Describe* ecr:Describe* ecr:List* ecr:Get*Policy* \
+    elasticloadbalancing:Describe* logs:Describe* logs:List* \
     secretsmanager:DescribeSecret secretsmanager:List* servicediscovery:Discover* servicediscovery:Get* \
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
     berth:ListReconcilers berth:DescribeSecurityGroups";
@@ -62,6 +63,11 @@ const NETWORK: &str =
 const DEPLOY_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
     cloudwatch:*Alarm* codedeploy:* ecr:GetAuthorizationToken logs:PutRetentionPolicy logs:TagResource \
     secretsmanager:TagResource servicediscovery:* ssm:AddTagsToResource";
+
+/// Pushing, pulling and deleting images, but not sharing them or deleting their repository.
+const IMAGES: &str = "ecr:CreateRepository ecr:BatchCheckLayerAvailability ecr:*LayerUpload ecr:UploadLayerPart \
+    ecr:PutImage ecr:BatchGetImage ecr:GetDownloadUrlForLayer ecr:BatchDeleteImage ecr:BatchImportUpstreamImage \
+    ecr:*LifecyclePolicy* ecr:TagResource";
 
 /// Reading and writing secrets and parameters, but not sharing them.
 const SECRETS: &str = "secretsmanager:*Secret secretsmanager:*SecretValue secretsmanager:UpdateSecretVersionStage \
@@ -92,16 +98,18 @@ pub(super) fn statements() -> impl Iterator<Item = (String, Value)> {
 }
 
 /// What a deployer of one cluster may do with resources that are outside clusters.
-fn owned_resources() -> [Value; 4] {
+fn owned_resources() -> [Value; 5] {
     let tagged = |key: &str| Some(json!({"StringEquals": {format!("{key}/{CLUSTER_TAG}"): CLUSTER}}));
     let regional = format!("arn:*:*:{REGION}:*");
     let secrets = format!("arn:*:secretsmanager:{REGION}:*:secret:{CLUSTER}/*");
     let parameters = format!("arn:*:ssm:{REGION}:*:parameter/{CLUSTER}/*");
+    let repositories = format!("arn:*:ecr:{REGION}:*:repository/{CLUSTER}/*");
     let registering = json!({"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}});
     [
         allow("CreateTagged", &[CREATE_OWNED], &[&regional], tagged("aws:RequestTag")),
         allow("ChangeTagged", &[NETWORK, SECRETS], &[&regional], tagged("aws:ResourceTag")),
         allow("NamedSecrets", &[SECRETS], &[&secrets, &parameters], None),
+        allow("NamedRepositories", &[IMAGES], &[&repositories], None),
         allow("TagNewTaskDefinitions", &["ecs:TagResource"], &["*"], Some(registering)),
     ]
 }
@@ -175,7 +183,7 @@ impl Preset {
         if is_limited {
             all.extend(owned_resources());
         } else {
-            all.push(allow("DeployGlobal", &[NETWORK, SECRETS, DEPLOY_GLOBAL], &["*"], None));
+            all.push(allow("DeployGlobal", &[NETWORK, SECRETS, IMAGES, DEPLOY_GLOBAL], &["*"], None));
         }
         if self == Self::Admin {
             all.push(allow("Operate", &[OPERATE], &["*"], in_cluster()));

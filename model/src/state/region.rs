@@ -98,6 +98,7 @@ impl State {
             cloudwatch,
             codedeploy,
             volumes,
+            ecr,
             // In a cluster or of a family, or about something that was.
             task_definitions: _,
             services: _,
@@ -115,6 +116,7 @@ impl State {
             scope: _,
             keys: _,
             hosts: _,
+            s3: _,
             region: _,
             regions: _,
             index: _,
@@ -139,5 +141,6 @@ impl State {
             && cloudwatch.is_empty()
             && codedeploy.is_empty()
             && volumes.is_empty()
+            && ecr.is_empty()
     }
 }

@@ -9,6 +9,11 @@ use crate::core::time::Timestamp;
 // === impl State ===
 
 impl State {
+    /// When the cluster was last restored from a backup or recovered from one controller.
+    pub fn restored_at(&self) -> Option<Timestamp> {
+        self.restored_at
+    }
+
     /// Goes on at a revision that is later than any which somebody may have seen. Agents take no manifest that is older
     /// than theirs, so all of them are as new as the state.
     pub fn go_on_at(&mut self, revision: Revision, now: Timestamp) {

@@ -136,6 +136,7 @@ impl World {
                 | Change::AccessKey(_)
                 | Change::SecurityGroup(_)
                 | Change::Alarm(_)
+                | Change::Repository(_)
                 | Change::History => {}
             }
         }

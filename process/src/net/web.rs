@@ -28,6 +28,11 @@ impl Web {
         Ok(Self(TlsConnector::from(Arc::new(tls::web_config(extra_pem)?))))
     }
 
+    /// The TLS settings, for an HTTP client library.
+    pub fn tls_config(&self) -> rustls::ClientConfig {
+        rustls::ClientConfig::clone(self.0.config())
+    }
+
     /// Connects without TLS.
     pub async fn open(&self, host: &str, port: u16) -> io::Result<BoxedIo> {
         let stream = TcpStream::connect((bare(host), port)).await?;

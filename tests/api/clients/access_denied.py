@@ -19,7 +19,7 @@ NOT_DENIED = {
     "AssumeRoleWithWebIdentity": "the token in the request is the credential",
     "JoinHost": "the join token in the request is the credential",
 }
-BERTH_ONLY = {"admin", "agent", "audit", "host", "peer", "scheduler", "traffic", "volume"}
+BERTH_ONLY = {"admin", "agent", "audit", "blob", "host", "peer", "scheduler", "traffic", "volume"}
 BOTOCORE = {"autoscaling": "application-autoscaling", "discovery": "servicediscovery", "elb": "elbv2"}
 
 nobody = user("nobody")
@@ -72,7 +72,7 @@ for path in os.environ["OPERATIONS"].split():
         for protocol, *request in requests(known[package], operation):
             results[protocol] = response(send, known[package], *request)
     for protocol, text in results.items():
-        if package in ("peer", "traffic") and "UnknownOperationException" in text:
+        if package in ("blob", "peer", "traffic") and "UnknownOperationException" in text:
             continue  # The console cannot even encode these.
         seen[protocol] = seen.get(protocol, 0) + 1
         if "is not authorized to perform" not in text or not ("AccessDenied" in text or "UnauthorizedOperation" in text):

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 
+from access import allow, denied, user
 from berth import client, refused, until
 
 ecs, elb, deploy = client("ecs"), client("elbv2"), client("codedeploy")
@@ -99,6 +100,22 @@ deploy.stop_deployment(deploymentId=id, autoRollbackEnabled=True)
 until("it is back", lambda: status() == "Stopped")
 assert weights() == {groups[0]: 0, groups[1]: 100}, weights()
 refused("DeploymentAlreadyCompletedException", deploy.stop_deployment, deploymentId=id)
+
+# An AppSpec file in S3 is read as the caller, who also needs what the task definition in it needs.
+ecs.register_task_definition(**definition(3), taskRoleArn="powerful")
+appspec["Resources"][0]["coded"]["Properties"]["TaskDefinition"] = "coded:3"
+s3 = client("s3")
+s3.create_bucket(Bucket="releases")
+s3.put_object(Bucket="releases", Key="appspec.yaml", Body=f"version: 0.0\nResources: {json.dumps(appspec['Resources'])}\n".encode())
+revision = {"revisionType": "S3", "s3Location": {"bucket": "releases", "key": "appspec.yaml", "bundleType": "YAML"}}
+from_s3 = {"applicationName": app, "deploymentGroupName": group, "revision": revision}
+denied("s3:GetObject", user("blind", allow("codedeploy:*"))("codedeploy").create_deployment, **from_s3)
+denied("iam:PassRole", user("reader", allow(["codedeploy:*", "s3:GetObject"]))("codedeploy").create_deployment, **from_s3)
+id = deploy.create_deployment(**from_s3)["deploymentId"]
+assert deploy.get_deployment(deploymentId=id)["deploymentInfo"]["revision"] == revision
+assert ecs.describe_services(services=["coded"])["services"][0]["taskDefinition"].endswith("coded:3")
+s3.delete_object(Bucket="releases", Key="appspec.yaml")
+refused("InvalidRevisionException", deploy.create_deployment, **from_s3)
 
 deploy.delete_deployment_group(applicationName=app, deploymentGroupName=group)
 refused("DeploymentGroupDoesNotExistException", deploy.get_deployment_group, applicationName=app, deploymentGroupName=group)

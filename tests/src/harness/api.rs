@@ -11,6 +11,7 @@ use berth_proto::acm::v1::certificates_client::CertificatesClient;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{Controller, ListControllersRequest};
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
+use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
 use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
@@ -68,6 +69,8 @@ pub struct Api {
     pub instances: ContainerInstancesClient<Signed>,
     /// Metrics.
     pub metrics: MetricsClient<Signed>,
+    /// Repositories and images.
+    pub registries: RegistriesClient<Signed>,
     /// Log groups.
     pub logs: LogsClient<Signed>,
     /// Certificates.
@@ -106,6 +109,7 @@ impl Api {
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
             tasks: TasksClient::with_interceptor(channel.clone(), signer.clone()),
             instances: ContainerInstancesClient::with_interceptor(channel.clone(), signer.clone()),
+            registries: RegistriesClient::with_interceptor(channel.clone(), signer.clone()),
             metrics: MetricsClient::with_interceptor(channel.clone(), signer.clone()),
             logs: LogsClient::with_interceptor(channel.clone(), signer.clone()),
             certificates: CertificatesClient::with_interceptor(channel.clone(), signer.clone()),

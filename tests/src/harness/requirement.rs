@@ -85,6 +85,17 @@ pub fn require_registry() -> Option<PathBuf> {
     met("an image registry (`make setup`)", || program.is_some()).then_some(program)?
 }
 
+/// SeaweedFS's `weed`, an S3-compatible store. It is installed when it is missing.
+pub fn require_seaweed() -> Option<PathBuf> {
+    let program = script("conda-program.sh", &["seaweedfs=4.18", "weed"]);
+    met("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
+}
+
+/// Whether skopeo is installed.
+pub fn require_skopeo() -> bool {
+    met("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())
+}
+
 /// A shell and the usual programs in one static file. It is fetched when it is missing.
 pub fn require_busybox() -> Option<PathBuf> {
     let program = script("fetch.sh", &["busybox-static", "busybox"]);
@@ -117,6 +128,12 @@ pub fn require_grpc_clients() -> Option<(PathBuf, PathBuf)> {
     met("Go, jq, grpcurl and grpcio", || clients.is_some()).then_some(clients)?
 }
 
+/// OpenTofu, which is installed if missing.
+pub fn require_tofu() -> Option<PathBuf> {
+    let tofu = script("conda-program.sh", &["opentofu=1.11.5", "tofu"]);
+    met("OpenTofu (`make setup`)", || tofu.is_some()).then_some(tofu)?
+}
+
 /// Whether programs can be run with a shifted clock.
 pub fn require_faketime() -> bool {
     met("faketime (`deploy/setup.sh tests`)", || {
@@ -130,7 +147,7 @@ pub fn require_session_plugin() -> Option<PathBuf> {
     met("AWS's session-manager-plugin (needs Go)", || folder.is_some()).then_some(folder)?
 }
 
-/// `pebble`, an ACME server for tests, or `h2spec`, a strict client of HTTP/2. It is built when it is missing.
+/// A program of `deploy/go-program.sh`, such as the ACME server `pebble` or the HTTP/2 checker `h2spec`. It is built when it is missing.
 pub fn require_go_program(name: &str) -> Option<PathBuf> {
     let folder = script("go-program.sh", &[name]);
     met(&format!("{name} (needs Go)"), || folder.is_some()).then(|| Some(folder?.join(name)))?

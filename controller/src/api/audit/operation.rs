@@ -59,11 +59,19 @@ const EXCEPTIONS: &[(&str, &str, Kind)] = &[
     ("cloudwatch", "PutMetricData", Kind::Routine),
     ("discovery", "DiscoverInstances", Kind::Read),
     ("discovery", "DiscoverInstancesRevision", Kind::Read),
+    ("ecr", "BatchCheckLayerAvailability", Kind::Read),
+    ("ecr", "GetDownloadUrlForLayer", Kind::Read),
+    ("ecr", "InitiateLayerUpload", Kind::Read),
+    ("ecr", "UploadLayerPart", Kind::Routine),
+    ("ecr", "ValidatePullThroughCacheRule", Kind::Read),
     ("ecs", "DiscoverPollEndpoint", Kind::Read),
     ("host", "RefreshHostCredential", Kind::Routine),
     ("logs", "FilterLogEvents", Kind::Read),
     ("logs", "PutLogEvents", Kind::Routine),
     ("logs", "StartLiveTail", Kind::Read),
+    ("s3", "HeadBucket", Kind::Read),
+    ("s3", "HeadObject", Kind::Read),
+    ("s3", "UploadPart", Kind::Routine),
     ("scheduler", "Explain", Kind::Read),
     ("ssm", "GetParameter", Kind::ParameterRead),
     ("ssm", "GetParameterHistory", Kind::ParameterRead),
@@ -101,7 +109,7 @@ pub(crate) fn event_source(package: &str) -> String {
         "discovery" => "servicediscovery",
         "elb" => "elasticloadbalancing",
         "acm" | "cloudtrail" | "codedeploy" | "ec2" | "ecr" | "ecs" | "iam" | "logs" | "secretsmanager"
-        | "ssm" | "sts" => package,
+        | "s3" | "ssm" | "sts" => package,
         _ => return "berth".to_owned(),
     };
     format!("{service}.amazonaws.com")
@@ -138,7 +146,7 @@ impl Operation {
             |verb| name.strip_prefix(verb).is_some_and(|noun| noun.starts_with(char::is_uppercase));
         let kind = match listed {
             Some((_, _, kind)) => *kind,
-            None if package == "peer" => Kind::Routine,
+            None if package == "peer" || package == "blob" => Kind::Routine,
             None if !READ_VERBS.into_iter().any(has_verb) => Kind::Change,
             None if has_secret(&method.output(), &mut Vec::new()) => Kind::SecretRead,
             None => Kind::Read,

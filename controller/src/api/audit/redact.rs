@@ -29,7 +29,9 @@ const SHOWN: &str = "\
     platform_version policy policy_document policy_type primary_task_set protocol reason resource_policy resource_type \
     resources role scalable_dimension scheme secret_id_list security_group security_groups service service_namespace \
     services source_identity source_path source_volume started_by state_value statistic status subnets tag_keys target \
-    target_type task task_definition task_definitions task_set tasks type user value_from version_stage version_stages";
+    target_type task task_definition task_definitions task_set tasks type user value_from version_stage version_stages \
+    ecr_repository_prefix image_digest image_tag image_tag_mutability layer_digests lifecycle_policy_text policy_text \
+    upstream_registry_url";
 
 /// How deep identifiers are taken from a response: its own, and those of the objects that it returns.
 const RESPONSE_DEPTH: usize = 2;

@@ -49,6 +49,8 @@ pub(super) fn pattern(resource: &str) -> String {
             resource.rfind(':')
         }
         Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
+        // Assets are named by their hashes, and a state file comes with a lock file.
+        Some(("s3", _)) => resource.rfind('/'),
         Some(("logs", _)) => resource.find(":log-stream:").map(|at| at + ":log-stream".len()),
         _ => None,
     };
@@ -85,6 +87,7 @@ fn own_identifier(object: &DynamicMessage) -> Option<String> {
 fn resource_type(resource: &str) -> String {
     let Some((service, part)) = split(resource) else { return "AWS::IAM::AccessKey".to_owned() };
     let service = match service {
+        "s3" => return if part.contains('/') { "AWS::S3::Object" } else { "AWS::S3::Bucket" }.to_owned(),
         "acm" => "CertificateManager".to_owned(),
         "cloudwatch" => "CloudWatch".to_owned(),
         "codedeploy" => "CodeDeploy".to_owned(),

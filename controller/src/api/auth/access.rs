@@ -9,6 +9,8 @@ use super::Principal;
 /// Asked by load balancers and supervisors, who hold no key.
 const HEALTH: &str = "/grpc.health.v1.Health/";
 const PEERS: &str = "/berth.peer.v1.Peers/";
+/// Its handlers do not check their callers again.
+const BLOBS: &str = "/berth.blob.v1.";
 const AGENTS: &str = "/berth.agent.v1.";
 /// A proxy may have the identity of its host's agent, as the first ones had.
 const PROXIES: &str = "/berth.traffic.v1.";
@@ -62,13 +64,13 @@ fn may_call(role: Role, path: &str) -> bool {
         return matches!(role, Role::Agent | Role::Proxy);
     }
     match role {
-        Role::Peer => path.starts_with(PEERS),
+        Role::Peer => path.starts_with(PEERS) || path.starts_with(BLOBS),
         Role::Agent => {
             path.starts_with(AGENTS) || path.starts_with(PROXIES) || OPERATIONS_OF_AGENTS.contains(&path)
         }
         Role::Proxy => path.starts_with(PROXIES),
         Role::Admin | Role::User | Role::Task => {
-            ![PEERS, AGENTS, PROXIES].iter().any(|others| path.starts_with(others))
+            ![PEERS, BLOBS, AGENTS, PROXIES].iter().any(|others| path.starts_with(others))
         }
     }
 }
@@ -98,6 +100,7 @@ mod tests {
             ("/berth.ecs.v1.TaskDefinitions/RegisterTaskDefinition", true, false, false),
             ("/berth.traffic.v1.Proxies/Session", false, true, false),
             ("/berth.peer.v1.Peers/Propose", false, false, true),
+            ("/berth.blob.v1.BlobPeers/ReadBlob", false, false, true),
             ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", true, false, false),
             ("/nobody.knows/It", true, false, false),
             ("/grpc.health.v1.Health/Check", true, true, true),

@@ -126,6 +126,18 @@ impl Principal {
         }
     }
 
+    /// The claims of a token that acts for this principal until `until`, or until its own session ends.
+    pub(crate) fn claims_until(&self, until: Timestamp) -> Claims {
+        let until_unix_ms = until.unix_ms();
+        match (self.temporary.as_deref(), self.task.as_deref()) {
+            (Some(own), _) => Claims { until_unix_ms: own.until_unix_ms.min(until_unix_ms), ..own.clone() },
+            (None, Some(task)) => Claims { task: Some(task.clone()), until_unix_ms, ..Claims::default() },
+            (None, None) => {
+                Claims { parent: self.access_key_id.to_string(), until_unix_ms, ..Claims::default() }
+            }
+        }
+    }
+
     /// The role that it assumed with STS.
     pub(crate) fn assumed(&self) -> Option<&Assumed> {
         self.temporary.as_ref()?.assumed.as_ref()

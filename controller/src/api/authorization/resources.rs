@@ -9,6 +9,7 @@ use berth_model::core::tag::Tag;
 use berth_model::ec2::security_group::SecurityGroup;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::view::name;
+use berth_model::s3::view as s3;
 use berth_model::secretsmanager::validate as secrets;
 use berth_model::ssm::validate::parameter as parameters;
 use berth_model::state::State;
@@ -23,6 +24,19 @@ pub(crate) const CLUSTER: &str = "ecs:cluster";
 pub(crate) fn arn(service: &str, resource: impl std::fmt::Display, view: &State) -> String {
     let scope = view.scope();
     format!("arn:{}:{service}:{}:{}:{resource}", scope.partition, scope.region, scope.account)
+}
+
+/// An S3 bucket, with its policy.
+pub(crate) fn bucket(name: &str, deployment: &State) -> Resource {
+    let account = deployment.scope().account.as_str();
+    let resource = Resource::new(s3::arn(name, deployment)).key("s3:ResourceAccount", account);
+    let Ok(found) = deployment.s3().bucket(name) else { return resource };
+    resource.tags(&found.settings.tags).policy(found.policy.as_ref())
+}
+
+/// An S3 object, with the policy of its bucket.
+pub(crate) fn object(bucket_name: &str, key: &str, deployment: &State) -> Resource {
+    Resource { arn: s3::arn(&format!("{bucket_name}/{key}"), deployment), ..bucket(bucket_name, deployment) }
 }
 
 /// The keys and values of ECS's tags.
@@ -136,6 +150,15 @@ pub(crate) fn secret(reference: &str, view: &State) -> Resource {
             let in_arn = reference.split_once(":secret:").filter(|(start, _)| start.starts_with("arn:"));
             new_secret(in_arn.map_or(reference, |(_, name)| name), view)
         }
+    }
+}
+
+/// A repository of images, with its tags and its policy.
+pub(crate) fn repository(name: &str, view: &State) -> Resource {
+    let resource = Resource::new(berth_model::ecr::view::arn(name, view));
+    match view.ecr().repositories.get(name) {
+        Some(found) => resource.tags(&found.resource_tags).policy(found.policy.as_ref()),
+        None => resource,
     }
 }
 

@@ -7,6 +7,7 @@ use berth_model::core::id::Region;
 use berth_model::ecs::validate::task_definition::size;
 use berth_model::ecs::view::name;
 use berth_model::iam::access_key::Role;
+use berth_model::s3;
 use berth_model::secretsmanager::validate::reference::Source;
 use berth_model::state::View;
 use berth_proto::ecs::v1 as ecs;
@@ -56,7 +57,8 @@ impl<'a> Workload<'a> {
             let files = container.docker_options.iter().flat_map(|options| &options.files);
             let ids = files.flat_map(|file| &file.secret_ids).map(String::as_str);
             let environment = container.environment_files.iter().map(|file| Source::of_file(file.value()));
-            values.chain(registry.chain(ids).map(Source::of_credentials)).chain(environment)
+            let router = s3::view::router_file(container).map(Source::of_file);
+            values.chain(registry.chain(ids).map(Source::of_credentials)).chain(environment).chain(router)
         });
         let changes = self.overrides.into_iter().flat_map(|overrides| &overrides.container_overrides);
         own.chain(
@@ -117,7 +119,11 @@ pub(super) fn read_of(source: &Source<'_>, home: &View, deployment: &View) -> (&
         Source::Parameter(id) => {
             ("ssm:GetParameters", resources::parameter(id, &deployment.where_is(id, home)))
         }
-        Source::Object(arn) => ("s3:GetObject", Resource::new(*arn)),
+        // Without such an object the ARN names a parameter, to which no bucket policy may give access.
+        Source::Object(arn) => match s3::view::locate(arn, deployment) {
+            Some(found) => ("s3:GetObject", resources::object(found.bucket_name, found.key, deployment)),
+            None => ("s3:GetObject", Resource::new(*arn)),
+        },
     }
 }
 

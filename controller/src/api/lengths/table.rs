@@ -7,7 +7,7 @@ use berth_proto::DESCRIPTOR_SET;
 use prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
 
 /// Packages that only Berth's own processes call. Their messages have their own limits.
-const INTERNAL: [&str; 3] = ["agent", "peer", "traffic"];
+const INTERNAL: [&str; 4] = ["agent", "blob", "peer", "traffic"];
 /// Page tokens are Berth's own, and may be longer than AWS's.
 const EXEMPT: [&str; 2] = ["Marker", "NextToken"];
 

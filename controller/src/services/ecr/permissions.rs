@@ -1,8 +1,124 @@
 //! What each operation of ECR needs of its caller.
 
-use crate::api::authorization::Operations;
+use berth_model::ecr::Reference;
+use berth_model::ecr::validate::{image, repository};
+use berth_model::state::State;
+use berth_proto::ecr::v1 as pb;
+
+use crate::api::authorization::{Needs, Operations, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("ecr");
-    operations.any_resource(&["GetAuthorizationToken"]);
+    operations.any_resource(&[
+        "GetAuthorizationToken",
+        "DescribeRegistry",
+        "DescribePullThroughCacheRules",
+        "DeletePullThroughCacheRule",
+        "ValidatePullThroughCacheRule",
+    ]);
+    declare!(
+        operations,
+        DeleteRepositoryRequest
+            | PutImageTagMutabilityRequest
+            | SetRepositoryPolicyRequest
+            | GetRepositoryPolicyRequest
+            | DeleteRepositoryPolicyRequest
+            | BatchCheckLayerAvailabilityRequest
+            | UploadLayerPartRequest
+            | CompleteLayerUploadRequest
+            | GetDownloadUrlForLayerRequest
+            | PutImageRequest
+            | ListImagesRequest
+            | DescribeImagesRequest
+            | BatchDeleteImageRequest
+            | PutLifecyclePolicyRequest
+            | GetLifecyclePolicyRequest
+            | DeleteLifecyclePolicyRequest
+            | StartLifecyclePolicyPreviewRequest
+            | GetLifecyclePolicyPreviewRequest
+            | PutImageScanningConfigurationRequest
+            | StartImageScanRequest
+            | DescribeImageScanFindingsRequest,
+        |request, needs| on(request.repository_name(), needs)
+    );
+    declare!(operations, CreateRepositoryRequest, |request, needs| {
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        on(request.repository_name(), needs);
+        if !request.tags.is_empty() {
+            also("ecr:TagResource", request.repository_name(), needs);
+        }
+    });
+    declare!(operations, DescribeRepositoriesRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.repository_names, |name| resources::repository(name, view));
+        if request.repository_names.is_empty() {
+            on("*", needs);
+        }
+    });
+    declare!(operations, InitiateLayerUploadRequest, |request, needs| {
+        on(request.repository_name(), needs);
+        // A mount reads the layer from one repository and adds it to the other.
+        if let Some(source) = &request.mount_repository_name {
+            also("ecr:GetDownloadUrlForLayer", source, needs);
+            also("ecr:CompleteLayerUpload", request.repository_name(), needs);
+        }
+    });
+    declare!(operations, BatchGetImageRequest, |request, needs| {
+        on(request.repository_name(), needs);
+        if imports(request, needs.view) {
+            also("ecr:BatchImportUpstreamImage", request.repository_name(), needs);
+        }
+    });
+    declare!(operations, ListImageReferrersRequest, |request, needs| {
+        needs.nothing();
+        also("ecr:BatchGetImage", request.repository_name(), needs);
+    });
+    declare!(operations, TagResourceRequest, |request, needs| {
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        on_arn(request.resource_arn(), needs);
+    });
+    declare!(operations, UntagResourceRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        on_arn(request.resource_arn(), needs);
+    });
+    declare!(operations, ListTagsForResourceRequest, |request, needs| on_arn(request.resource_arn(), needs));
+    // The controllers send the secret to a host that the caller chooses.
+    declare!(
+        operations,
+        CreatePullThroughCacheRuleRequest | UpdatePullThroughCacheRuleRequest,
+        |request, needs| {
+            if !request.credential_arn().is_empty() {
+                needs.also(
+                    "secretsmanager:GetSecretValue",
+                    resources::secret(request.credential_arn(), needs.view),
+                );
+            }
+        }
+    );
+}
+
+fn on(name: &str, needs: &mut Needs<'_>) {
+    needs.on(resources::repository(name, needs.view));
+}
+
+fn also(action: &str, name: &str, needs: &mut Needs<'_>) {
+    needs.also(action, resources::repository(name, needs.view));
+}
+
+fn on_arn(arn: &str, needs: &mut Needs<'_>) {
+    if let Ok(name) = repository::name_in(arn, needs.view) {
+        on(name, needs);
+    }
+}
+
+/// Whether the request would add an image to the pull-through cache that no cached index lists.
+fn imports(request: &pb::BatchGetImageRequest, view: &State) -> bool {
+    if view.ecr().cache_rule(request.repository_name()).is_none() {
+        return false;
+    }
+    let Some(repository) = view.ecr().repositories.get(request.repository_name()) else { return true };
+    let references = request.image_ids.iter().filter_map(|id| image::reference(id).ok());
+    let mut missing = references.filter(|reference| repository.image(reference).is_none()).peekable();
+    let indexed = missing.peek().map(|_| repository.indexed()).unwrap_or_default();
+    missing.any(|reference| !matches!(&reference, Reference::Digest(digest) if indexed.contains(digest)))
 }

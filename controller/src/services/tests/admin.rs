@@ -278,7 +278,8 @@ cases!(
     }),
     (SaveBackup, Answered, the_state_comes_whole, async |controller| {
         controller.define(small_definition("small")).await;
-        let stream = controller.admin().save_backup(pb::SaveBackupRequest {}).await.unwrap().into_inner();
+        let stream =
+            controller.admin().save_backup(pb::SaveBackupRequest::default()).await.unwrap().into_inner();
         let parts: Vec<Vec<u8>> = stream.map(|part| part.unwrap().data).collect().await;
         let bytes = parts.concat();
         let (header, state) = berth_process::backup::read(&bytes).unwrap();

@@ -130,6 +130,8 @@ impl Controller {
             issues_certificates: false,
             aws_address: "127.0.0.1:7402".to_owned(),
             aws_tls: false,
+            blobs: crate::store::blobs::Blobs::temporary(),
+            registry_host: "registry.test:7701".to_owned(),
             registry: None,
             shutdown: shutdown.clone(),
         };

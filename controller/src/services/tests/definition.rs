@@ -13,7 +13,8 @@ fn every_api_package_has_one_definition() {
     let mut expected: BTreeSet<_> =
         pool.services().map(|service| service.package_name().to_owned()).collect();
     expected.retain(|package| {
-        package.starts_with("berth.") && !["berth.peer.v1", "berth.traffic.v1"].contains(&package.as_str())
+        package.starts_with("berth.")
+            && !["berth.blob.v1", "berth.peer.v1", "berth.traffic.v1"].contains(&package.as_str())
     });
     let mut defined: Vec<_> = services::ALL.iter().map(|service| service.package).collect();
     defined.sort_unstable();

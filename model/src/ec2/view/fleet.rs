@@ -84,6 +84,7 @@ impl Fleet {
                 | Change::Manifest(_)
                 | Change::AccessKey(_)
                 | Change::Alarm(_)
+                | Change::Repository(_)
                 | Change::History => false,
             };
         }

@@ -1,0 +1,48 @@
+//! One lock for each key, which exists only while it is held or waited for.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The locks.
+#[derive(Default)]
+pub(crate) struct Exclusive(Mutex<HashMap<String, Weak<Semaphore>>>);
+
+// === impl Exclusive ===
+
+impl Exclusive {
+    /// Waits until nobody else holds the key. Dropping the result releases it.
+    pub(crate) async fn lock(&self, key: String) -> OwnedSemaphorePermit {
+        self.semaphore(key).acquire_owned().await.expect("it is never closed")
+    }
+
+    fn semaphore(&self, key: String) -> Arc<Semaphore> {
+        let mut locks = self.0.lock();
+        locks.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let lock = Arc::new(Semaphore::new(1));
+            locks.insert(key, Arc::downgrade(&lock));
+            lock
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_same_key_waits_and_released_keys_are_forgotten() {
+        let locks = Exclusive::default();
+        let held = locks.lock("a".to_owned()).await;
+        assert!(locks.lock("a".to_owned()).now_or_never().is_none());
+        assert!(locks.lock("b".to_owned()).now_or_never().is_some());
+        drop(held);
+        assert!(locks.lock("a".to_owned()).now_or_never().is_some());
+        assert_eq!(locks.0.lock().len(), 1);
+    }
+}

@@ -1,0 +1,170 @@
+//! Manifests and layers, between the state and the blob store. Callers authorise their requests themselves.
+
+use std::sync::Arc;
+
+use berth_model::core::digest::{Algorithm, Digest};
+use berth_model::core::error::{ApiError, EcrError, Exception};
+use berth_model::ecr::validate::layer;
+use berth_model::ecr::{self, Reference, view};
+use berth_model::state::View;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use ring::digest::{SHA256, SHA512};
+
+pub(crate) use crate::api::error::Error;
+use crate::api::handlers::{Handlers, Shared};
+use crate::error::Unavailable;
+use crate::region::Chosen;
+use crate::store::blobs::{self, ByteStream, Stored};
+
+mod cache;
+
+/// Reads and writes the content of repositories. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Content(pub(super) Arc<Shared>);
+
+/// A manifest with its bytes.
+pub(crate) struct Manifest {
+    pub(crate) digest: Digest,
+    pub(crate) media_type: String,
+    pub(crate) bytes: Bytes,
+}
+
+/// The digest of some bytes.
+pub(crate) fn digest_of(algorithm: Algorithm, bytes: &[u8]) -> Digest {
+    let function = match algorithm {
+        Algorithm::Sha256 => &SHA256,
+        Algorithm::Sha512 => &SHA512,
+    };
+    Digest::new(algorithm, ring::digest::digest(function, bytes).as_ref())
+}
+
+/// A body that is already in memory.
+pub(super) fn whole(bytes: Bytes) -> ByteStream {
+    futures::stream::iter([Ok(bytes)]).boxed()
+}
+
+/// The exception for an error of the blob store.
+pub(crate) fn blob_error(error: blobs::Error) -> Error {
+    let (exception, message) = match error {
+        blobs::Error::UnknownUpload => (
+            EcrError::UploadNotFound.into(),
+            "The upload does not exist. It has ended or expired, or its controller has restarted.".to_owned(),
+        ),
+        blobs::Error::Offset { expected } => (
+            EcrError::InvalidLayerPart.into(),
+            format!("The next part of the upload must start at byte {expected}."),
+        ),
+        blobs::Error::DigestMismatch { actual } => (
+            EcrError::InvalidLayer.into(),
+            format!("The digest does not match the content, which has the digest {actual}."),
+        ),
+        blobs::Error::TooLarge { limit } => {
+            (Exception::LimitExceeded, format!("A layer can have at most {limit} bytes."))
+        }
+        blobs::Error::Body(error) => {
+            (Exception::InvalidRequest, format!("The upload was interrupted: {error}."))
+        }
+        blobs::Error::Full => (
+            Exception::LimitExceeded,
+            "The blob store is full. Delete images, or add disk space to the controllers.".to_owned(),
+        ),
+        blobs::Error::TooManyUploads => {
+            (Exception::Throttling, "Rate exceeded: too many unfinished uploads.".to_owned())
+        }
+        blobs::Error::Missing(digest) => (
+            EcrError::LayersNotFound.into(),
+            format!("The content of {digest} is missing from the blob store. Push the image again."),
+        ),
+        blobs::Error::Unavailable(reason) => return Unavailable(reason).into(),
+    };
+    ApiError::new(exception, message).into()
+}
+
+/// Whether an error is this exception of ECR.
+pub(super) fn is(error: &Error, expected: EcrError) -> bool {
+    matches!(error, Error::Refused(refusal) if refusal.exception == expected.into())
+}
+
+/// The error for an image that a repository does not have.
+pub(super) fn image_not_found(repository: &str, reference: &Reference) -> Error {
+    let message = format!("The image {reference} does not exist in the repository '{repository}'");
+    ApiError::new(EcrError::ImageNotFound.into(), message).into()
+}
+
+// === impl Content ===
+
+impl Content {
+    pub(crate) fn of(handlers: &Handlers) -> Self {
+        Self(Arc::clone(handlers.shared()))
+    }
+
+    /// A manifest, also that of a deleted image which a task or a rollback still needs.
+    pub(crate) async fn manifest(
+        &self,
+        region: &Chosen,
+        repository: &str,
+        reference: &Reference,
+    ) -> Result<Manifest, Error> {
+        let view = self.cache_manifest(self.view(region).await?, repository, reference).await?;
+        let found = view::repository(repository, &view)?.find(reference);
+        let (digest, image) = found.ok_or_else(|| image_not_found(repository, reference))?;
+        self.read_manifest(digest, image).await
+    }
+
+    /// The manifest of an image.
+    pub(super) async fn read_manifest(&self, digest: &Digest, image: &ecr::Image) -> Result<Manifest, Error> {
+        let blob = Stored { digest: digest.clone(), size: image.manifest.size };
+        let chunks = self.read(&blob, 0..blob.size).await?.try_collect::<Vec<Bytes>>().await;
+        let bytes =
+            chunks.map_err(|error| Unavailable(format!("cannot read the manifest: {error}")))?.concat();
+        Ok(Manifest {
+            digest: blob.digest,
+            media_type: image.manifest.media_type.clone(),
+            bytes: bytes.into(),
+        })
+    }
+
+    /// The size of a layer, and its bytes from an offset on.
+    pub(crate) async fn blob(
+        &self,
+        region: &Chosen,
+        repository: &str,
+        digest: &Digest,
+        from: u64,
+    ) -> Result<(u64, ByteStream), Error> {
+        let blob = self.layer(region, repository, digest).await?;
+        Ok((blob.size, self.read(&blob, from.min(blob.size)..blob.size).await?))
+    }
+
+    /// A layer of a repository. A layer of a cached image is first fetched from the upstream registry if need be.
+    pub(crate) async fn layer(
+        &self,
+        region: &Chosen,
+        repository: &str,
+        digest: &Digest,
+    ) -> Result<Stored, Error> {
+        let view = self.cache_layer(self.view(region).await?, repository, digest).await?;
+        let size = layer::stored(view::repository(repository, &view)?, digest)?.size;
+        Ok(Stored { digest: digest.clone(), size })
+    }
+
+    /// A part of a blob.
+    pub(crate) async fn read(&self, blob: &Stored, range: std::ops::Range<u64>) -> Result<ByteStream, Error> {
+        if range.is_empty() {
+            return Ok(futures::stream::empty().boxed());
+        }
+        self.0.parts.blobs.read(blob, range).await.map_err(blob_error)
+    }
+
+    /// The current state of a region.
+    pub(super) async fn view(&self, region: &Chosen) -> Result<View, Error> {
+        self.0.linearized_view(region.0.as_ref()).await
+    }
+
+    /// Proposes a command in the region of `view`, and returns that region's state with the change.
+    pub(super) async fn propose(&self, view: &View, command: ecr::Command) -> Result<View, Error> {
+        let (revision, _) = self.0.parts.consensus.propose(view.addressed(command.into())).await?;
+        Ok(self.0.caught_up(revision).await?.in_region(view.region()))
+    }
+}

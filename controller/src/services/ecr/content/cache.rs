@@ -1,0 +1,168 @@
+//! The pull-through cache: fetches manifests and layers from an upstream registry when they are first pulled.
+//!
+//! A controller fetches each of them once at a time. The download is a task of its own, so it survives a client that gives up.
+
+use std::time::Duration;
+
+use berth_model::core::digest::{Algorithm, Digest};
+use berth_model::core::error::{ApiError, EcrError};
+use berth_model::ecr::limits::CACHE_FRESHNESS;
+use berth_model::ecr::manifest::Manifest;
+use berth_model::ecr::{Command, PutImage, Reference, name};
+use berth_model::state::{State, View};
+use berth_process::shutdown::OnError;
+use futures::future::{BoxFuture, FutureExt as _};
+use tokio::sync::oneshot;
+
+use super::{Content, Error, blob_error, digest_of, image_not_found, whole};
+use crate::error::Unavailable;
+use crate::services::ecr::upstream::{Failure, Upstream};
+use crate::store::blobs::Stored;
+
+/// How long a pull waits for the upstream registry before it gets the cached copy of a tag.
+const REFRESH_WAIT: Duration = Duration::from_secs(3);
+
+/// What the cache has of a manifest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cached {
+    Fresh,
+    Stale,
+    Missing,
+}
+
+// === impl Content ===
+
+impl Content {
+    /// Returns a state that has the manifest, if a cache rule covers the repository.
+    pub(in crate::services::ecr) async fn cache_manifest(
+        &self,
+        view: View,
+        repository: &str,
+        reference: &Reference,
+    ) -> Result<View, Error> {
+        if view.ecr().cache_rule(repository).is_none() {
+            return Ok(view);
+        }
+        name::check_repository(repository)?;
+        let cached = self.cached(&view, repository, reference).await;
+        if cached == Cached::Fresh {
+            return Ok(view);
+        }
+        let key = format!("{}/{repository}/manifests/{reference}", view.scope().region);
+        let fetch = self.clone().fetch_manifest(view.clone(), repository.to_owned(), reference.clone());
+        let fetched = self.once(key, fetch.boxed());
+        if cached == Cached::Missing {
+            return fetched.await;
+        }
+        Ok(tokio::time::timeout(REFRESH_WAIT, fetched).await.ok().and_then(Result::ok).unwrap_or(view))
+    }
+
+    /// Returns a state that has the layer, if a cached image refers to it.
+    pub(super) async fn cache_layer(
+        &self,
+        view: View,
+        repository: &str,
+        digest: &Digest,
+    ) -> Result<View, Error> {
+        if self.missing_layer(&view, repository, digest).await.is_none() {
+            return Ok(view);
+        }
+        let key = format!("{}/{repository}/blobs/{digest}", view.scope().region);
+        self.once(key, self.clone().fetch_layer(view, repository.to_owned(), digest.clone()).boxed()).await
+    }
+
+    async fn cached(&self, view: &State, repository: &str, reference: &Reference) -> Cached {
+        let Some(repository) = view.ecr().repositories.get(repository) else { return Cached::Missing };
+        let Some((digest, image)) = repository.image(reference) else {
+            // A deleted image that a task needs must not depend on the upstream registry.
+            return if repository.find(reference).is_some() { Cached::Stale } else { Cached::Missing };
+        };
+        if !self
+            .0
+            .parts
+            .blobs
+            .is_available(&Stored { digest: digest.clone(), size: image.manifest.size })
+            .await
+        {
+            return Cached::Missing;
+        }
+        let checked_at = match reference {
+            Reference::Tag(tag) => repository.tags.get(tag).and_then(|tagged| tagged.checked_at),
+            Reference::Digest(_) => None,
+        };
+        let is_stale = checked_at.is_some_and(|at| self.0.now().since(at) >= CACHE_FRESHNESS);
+        if is_stale { Cached::Stale } else { Cached::Fresh }
+    }
+
+    /// The size of a layer that has to be fetched.
+    async fn missing_layer(&self, view: &State, repository: &str, digest: &Digest) -> Option<u64> {
+        view.ecr().cache_rule(repository)?;
+        let layer = view.ecr().repositories.get(repository)?.layers.get(digest)?;
+        let blob = Stored { digest: digest.clone(), size: layer.size };
+        let is_here = layer.is_stored && self.0.parts.blobs.is_available(&blob).await;
+        (!is_here).then_some(layer.size)
+    }
+
+    /// Waits for other fetches with this key, and then runs `fetch` to its end, even if the caller leaves.
+    async fn once(&self, key: String, fetch: BoxFuture<'static, Result<View, Error>>) -> Result<View, Error> {
+        let turn = self.0.fetches.lock(key).await;
+        let (sender, result) = oneshot::channel();
+        let token = self.0.parts.shutdown.token().clone();
+        self.0.parts.shutdown.spawn("pull-through cache", OnError::Log, async move {
+            if let Some(fetched) = token.run_until_cancelled(fetch).await {
+                if let Err(error) = &fetched {
+                    tracing::debug!(%error, "cannot fill the pull-through cache");
+                }
+                drop(sender.send(fetched));
+            }
+            drop(turn);
+            Ok::<(), std::convert::Infallible>(())
+        });
+        result.await.map_err(|_| Unavailable("the controller is shutting down".into()))?
+    }
+
+    async fn fetch_manifest(
+        self,
+        view: View,
+        repository: String,
+        reference: Reference,
+    ) -> Result<View, Error> {
+        let view = self.0.parts.consensus.view().in_region(view.region());
+        if self.cached(&view, &repository, &reference).await == Cached::Fresh {
+            return Ok(view);
+        }
+        let Some((rule, name)) = view.ecr().cache_rule(&repository) else { return Ok(view) };
+        let failed = |failure| match failure {
+            Failure::NotFound => image_not_found(&repository, &reference),
+            other => upstream_error(EcrError::UnableToGetUpstreamImage, &rule.url, &other),
+        };
+        let upstream = Upstream::new(&self.0, rule, &view).map_err(failed)?;
+        let (media_type, bytes) = upstream.manifest(&name, &reference).await.map_err(failed)?;
+        let manifest = Manifest::parse(&bytes, media_type.as_deref());
+        let manifest = manifest.map_err(|error| failed(Failure::Invalid(error.message)))?;
+        let (digest, tag) = match &reference {
+            Reference::Tag(tag) => (digest_of(Algorithm::Sha256, &bytes), Some(tag.clone())),
+            Reference::Digest(digest) => (digest.clone(), None),
+        };
+        self.0.parts.blobs.put(whole(bytes), Some(&digest)).await.map_err(blob_error)?;
+        let put = PutImage { repository: repository.clone(), digest, manifest, tag, is_cached: true };
+        self.propose(&view, Command::PutImage(Box::new(put))).await
+    }
+
+    async fn fetch_layer(self, view: View, repository: String, digest: Digest) -> Result<View, Error> {
+        let view = self.0.parts.consensus.view().in_region(view.region());
+        let size = self.missing_layer(&view, &repository, &digest).await;
+        let Some((size, (rule, name))) = size.zip(view.ecr().cache_rule(&repository)) else {
+            return Ok(view);
+        };
+        let failed = |failure| upstream_error(EcrError::UnableToGetUpstreamLayer, &rule.url, &failure);
+        let upstream = Upstream::new(&self.0, rule, &view).map_err(failed)?;
+        let body = upstream.layer(&name, &digest, size).await.map_err(failed)?;
+        let size = self.0.parts.blobs.put(body, Some(&digest)).await.map_err(blob_error)?.size;
+        self.propose(&view, Command::AddLayer { repository, digest, size }).await
+    }
+}
+
+fn upstream_error(exception: EcrError, url: &str, failure: &Failure) -> Error {
+    ApiError::new(exception.into(), format!("Cannot pull from the upstream registry {url}: {failure}")).into()
+}

@@ -1,0 +1,237 @@
+//! A client that pulls from the upstream registry of a cache rule, with Basic or Bearer authentication.
+
+use std::io;
+use std::time::Duration;
+
+use berth_model::core::digest::Digest;
+use berth_model::ecr::limits::MANIFEST_BYTES;
+use berth_model::ecr::manifest::{DOCKER_IMAGE, DOCKER_INDEX, OCI_IMAGE, OCI_INDEX};
+use berth_model::ecr::validate::{cache, check_registry};
+use berth_model::ecr::{CacheRule, Reference};
+use berth_model::state::State;
+use berth_process::telemetry::chain;
+use berth_proto::ecr::v1 as pb;
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt as _;
+use http::{StatusCode, header};
+use reqwest::{Client, RequestBuilder, Response, Url};
+use serde::Deserialize;
+use tonic::Request;
+
+use super::token::{self, Credentials};
+use crate::api::error::Error;
+use crate::api::handlers::{Answer, Handlers, Shared};
+use crate::region::Chosen;
+use crate::store::blobs::ByteStream;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A layer may take any time, as long as bytes keep coming.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// For the whole response with a manifest or a token.
+const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(15);
+const TOKEN_BYTES: usize = 64 << 10;
+
+/// An upstream registry.
+pub(super) struct Upstream {
+    client: Client,
+    origin: String,
+    credentials: Option<Credentials>,
+}
+
+/// Why an upstream registry did not deliver.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("it was not found")]
+    NotFound,
+    #[error("access was denied; check the name of the image and the credentials of the rule")]
+    Denied,
+    #[error("it responded with {0}")]
+    Status(StatusCode),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+#[derive(Deserialize)]
+struct Token {
+    token: Option<String>,
+    access_token: Option<String>,
+}
+
+/// ValidatePullThroughCacheRule: logs in to the upstream registry.
+pub(super) async fn validate(
+    handlers: &Handlers,
+    request: Request<pb::ValidatePullThroughCacheRuleRequest>,
+) -> Answer<pb::ValidatePullThroughCacheRuleResponse> {
+    let view = handlers.shared().linearized_view(Chosen::of(request.extensions())).await?;
+    let request = request.into_inner();
+    check_registry(request.registry_id(), &view).map_err(Error::from)?;
+    let rule = cache::find(request.ecr_repository_prefix(), &view).map_err(Error::from)?;
+    let checked =
+        async { Upstream::new(handlers.shared(), rule, &view)?.get("", None, Some(DOCUMENT_TIMEOUT)).await };
+    let failure = checked.await.err().map(|failure| format!("Cannot use the upstream registry: {failure}"));
+    let shown = cache::render(rule, &view);
+    Ok(tonic::Response::new(pb::ValidatePullThroughCacheRuleResponse {
+        ecr_repository_prefix: shown.ecr_repository_prefix,
+        registry_id: shown.registry_id,
+        upstream_registry_url: shown.upstream_registry_url,
+        credential_arn: shown.credential_arn,
+        upstream_repository_prefix: shown.upstream_repository_prefix,
+        is_valid: Some(failure.is_none()),
+        failure,
+    }))
+}
+
+/// The quoted value of a parameter in a `WWW-Authenticate` header.
+pub(crate) fn challenge_parameter<'a>(challenge: &'a str, name: &str) -> Option<&'a str> {
+    let mut parts = challenge.split('"');
+    loop {
+        let (before, value) = (parts.next()?, parts.next()?);
+        let key = before.trim_end().strip_suffix('=')?.trim_end().rsplit([' ', ',']).next()?;
+        if key.eq_ignore_ascii_case(name) {
+            return Some(value);
+        }
+    }
+}
+
+// === impl Upstream ===
+
+impl Upstream {
+    pub(super) fn new(shared: &Shared, rule: &CacheRule, view: &State) -> Result<Self, Failure> {
+        let credentials = rule.credential_arn.as_ref().map(|secret| token::credentials(shared, secret, view));
+        let client = Client::builder()
+            .tls_backend_preconfigured(shared.parts.web.tls_config())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(READ_TIMEOUT)
+            .user_agent(concat!("berth/", env!("CARGO_PKG_VERSION")));
+        Ok(Self {
+            client: client.build()?,
+            origin: rule.origin(),
+            credentials: credentials.transpose().map_err(|error| Failure::Invalid(error.message))?,
+        })
+    }
+
+    /// The media type and the bytes of a manifest.
+    pub(super) async fn manifest(
+        &self,
+        name: &str,
+        reference: &Reference,
+    ) -> Result<(Option<String>, Bytes), Failure> {
+        let response =
+            self.get(&format!("{name}/manifests/{reference}"), Some(name), Some(DOCUMENT_TIMEOUT)).await?;
+        let media_type = text(&response, header::CONTENT_TYPE).map(str::to_owned);
+        Ok((media_type, read(response, MANIFEST_BYTES).await?))
+    }
+
+    /// The bytes of a layer. The stream fails if there are more than `size`.
+    pub(super) async fn layer(&self, name: &str, digest: &Digest, size: u64) -> Result<ByteStream, Failure> {
+        let response = self.get(&format!("{name}/blobs/{digest}"), Some(name), None).await?;
+        let mut left = size;
+        let bounded = response.bytes_stream().map(move |chunk| {
+            let chunk = chunk.map_err(|error| io::Error::other(Failure::from(error)))?;
+            let rest = left.checked_sub(chunk.len() as u64);
+            left =
+                rest.ok_or_else(|| io::Error::other("the upstream layer is larger than its manifest says"))?;
+            Ok(chunk)
+        });
+        Ok(bounded.boxed())
+    }
+
+    /// Gets a path below `/v2/`, and answers an authentication challenge once.
+    async fn get(
+        &self,
+        path: &str,
+        name: Option<&str>,
+        timeout: Option<Duration>,
+    ) -> Result<Response, Failure> {
+        let request = || {
+            let accepted = [OCI_INDEX, DOCKER_INDEX, OCI_IMAGE, DOCKER_IMAGE, "*/*"].join(", ");
+            let request =
+                self.client.get(format!("{}/v2/{path}", self.origin)).header(header::ACCEPT, accepted);
+            timeout.into_iter().fold(request, RequestBuilder::timeout)
+        };
+        let response = request().send().await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return successful(response);
+        }
+        let challenge = text(&response, header::WWW_AUTHENTICATE).unwrap_or_default();
+        let authorized = if challenge.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")) {
+            request().bearer_auth(self.token(challenge, name).await?)
+        } else {
+            self.with_credentials(request())
+        };
+        successful(authorized.send().await?)
+    }
+
+    async fn token(&self, challenge: &str, name: Option<&str>) -> Result<String, Failure> {
+        let invalid = |reason: &str| Failure::Invalid(format!("its token service {reason}"));
+        let realm = challenge_parameter(challenge, "realm").and_then(|realm| Url::parse(realm).ok());
+        let mut url = realm.ok_or_else(|| invalid("has no valid URL"))?;
+        if url.scheme() != "https" && self.origin.starts_with("https:") {
+            return Err(invalid("does not use TLS"));
+        }
+        let service =
+            challenge_parameter(challenge, "service").map(|service| ("service", service.to_owned()));
+        let scope = name.map(|name| ("scope", format!("repository:{name}:pull")));
+        url.query_pairs_mut().extend_pairs(service.into_iter().chain(scope));
+        let response = self.with_credentials(self.client.get(url)).timeout(DOCUMENT_TIMEOUT).send().await?;
+        let body = read(successful(response)?, TOKEN_BYTES).await?;
+        let token =
+            serde_json::from_slice::<Token>(&body).ok().and_then(|token| token.token.or(token.access_token));
+        token.ok_or_else(|| invalid("returned no token"))
+    }
+
+    fn with_credentials(&self, request: RequestBuilder) -> RequestBuilder {
+        match &self.credentials {
+            Some(Credentials { username, password }) => request.basic_auth(username, Some(password)),
+            None => request,
+        }
+    }
+}
+
+impl From<reqwest::Error> for Failure {
+    /// The URL is left out, because a redirect may have put a signature into it.
+    fn from(error: reqwest::Error) -> Self {
+        Self::Invalid(chain(&error.without_url()).to_string())
+    }
+}
+
+fn text(response: &Response, name: header::HeaderName) -> Option<&str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+fn successful(response: Response) -> Result<Response, Failure> {
+    match response.status() {
+        StatusCode::OK => Ok(response),
+        StatusCode::NOT_FOUND => Err(Failure::NotFound),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Failure::Denied),
+        status => Err(Failure::Status(status)),
+    }
+}
+
+async fn read(mut response: Response, limit: usize) -> Result<Bytes, Failure> {
+    let mut body = BytesMut::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > limit {
+            return Err(Failure::Invalid(format!("its response is larger than {limit} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body.freeze())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_parameter_is_found_whatever_the_others_hold(scope in "[ -!#-~]*", realm in "[ -!#-~]*") {
+            let challenge = format!(r#"Bearer scope="{scope}", error=none,Realm = "{realm}",service="x""#);
+            prop_assert_eq!(challenge_parameter(&challenge, "realm"), Some(realm.as_str()));
+            prop_assert_eq!(challenge_parameter(&challenge, "service"), Some("x"));
+            prop_assert_eq!(challenge_parameter(&challenge, "other"), None);
+        }
+    }
+}

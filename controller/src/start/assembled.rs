@@ -1,0 +1,297 @@
+//! The parts of a controller around its consensus: the API, the sessions and the background jobs.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::command::Command;
+use berth_model::ec2::network::Addressing;
+use berth_process::clock::Clock;
+use berth_process::entropy::Entropy;
+use berth_process::identity::ClusterIdentity;
+use berth_process::net::Web;
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::agent::v1::agents_server::AgentsServer;
+use berth_proto::traffic::v1::proxies_server::ProxiesServer;
+use prometheus_client::registry::Registry;
+use tokio::sync::watch;
+use tonic::service::Routes;
+
+use super::Error;
+use super::audit::Audit;
+use crate::api::auth::{NotASealingKey, SealingKey};
+use crate::api::usage::Usage;
+use crate::api::{self, Api};
+use crate::config::Config;
+use crate::console::Console;
+use crate::proposer::Proposer;
+use crate::protocol::{Endpoint, Transport};
+use crate::raft::Consensus;
+use crate::raft::service::PeerService;
+use crate::reconcile::Context;
+use crate::region::Regions;
+use crate::services::acm::acme::{self, Issuer};
+use crate::services::cloudwatch::collect;
+use crate::services::{ecr, host, volume};
+use crate::session::leases::Leases;
+use crate::session::{self, Sessions};
+use crate::store::blobs::Blobs;
+use crate::store::logs::{self, Disk, Quorum};
+use crate::store::metrics::MetricStore;
+use crate::traffic::{Heard, Proxies, heartbeat};
+use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
+use crate::{leader, metrics, services, store};
+
+/// How often uses of keys are looked at; most have been recorded a while ago and are no news.
+const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
+
+/// An instance that somebody vouched for within this time is there. Three reports of the sessions fit into it.
+const VOUCHED_WINDOW: Duration = Duration::from_secs(3);
+
+/// How webhooks are asked.
+fn web(ca: Option<&Path>) -> Result<Web, Error> {
+    let failed = |source| Error::WebhookCa { path: ca.map(Path::to_owned).unwrap_or_default(), source };
+    let extra = ca.map(std::fs::read_to_string).transpose().map_err(failed)?;
+    Web::new(extra.as_deref()).map_err(|error| failed(error.into()))
+}
+
+/// The parts of a controller around its consensus.
+pub(super) struct Assembled {
+    pub(super) routes: Routes,
+    pub(super) aws: Routes,
+    sessions: Sessions,
+    leases: Leases,
+    proxies: Proxies,
+    heard: Heard,
+    context: Context,
+    web: Web,
+    issuer: Option<Issuer>,
+    workers: leader::Workers,
+    current: leader::Current,
+    usage: Usage,
+    metrics: MetricStore,
+    remote_write: Option<String>,
+    disk: Option<Disk>,
+    archive: Quorum,
+    traffic_domain: String,
+}
+
+// === impl Assembled ===
+
+impl Assembled {
+    pub(super) fn new(
+        config: &Config,
+        identity: &ClusterIdentity,
+        consensus: &Consensus,
+        (clock, entropy): (Clock, Entropy),
+        (disk, audit, metrics, blobs, aws_address): (Option<Disk>, &Audit, MetricStore, Blobs, String),
+        shutdown: &Shutdown,
+        registry: &mut Registry,
+    ) -> Result<Self, Error> {
+        let proposer = consensus.proposer();
+        let addressing = config.addressing().unwrap_or(Addressing::DEFAULT);
+        let sessions = Sessions::new(consensus.clone(), addressing, entropy.clone(), shutdown.child());
+        let leases = Leases::default();
+        let archive = Quorum::new(consensus.clone(), disk.clone(), shutdown.child());
+        let web = web(config.webhook_ca.as_deref())?;
+        let needed = (Arc::new(archive.clone()) as Arc<dyn logs::LogArchive>, web.clone());
+        let (proxies, heard) =
+            (Proxies::new(consensus.clone(), identity, needed, shutdown.child())?, Heard::default());
+        let current: leader::Current = Arc::new(watch::channel(None).0);
+        let reconciling =
+            Arc::new(Reconciling { current: Arc::clone(&current), consensus: consensus.clone() });
+        let store = Store { consensus: consensus.clone(), proposer: proposer.clone() };
+        let registry_access = config.registry.clone().zip(config.registry_secret.clone());
+        let parts = api::Parts {
+            consensus: Arc::new(store),
+            membership: Arc::new(Members(consensus.clone())),
+            reconcilers: Arc::clone(&reconciling) as Arc<dyn api::Reconcilers>,
+            logs: Arc::new(LogStreams { sessions: sessions.clone(), consensus: consensus.clone() }),
+            archive: Arc::new(archive.clone()),
+            audit: audit.trail.clone(),
+            conduits: Arc::new(Ways { sessions: sessions.clone(), consensus: consensus.clone() }),
+            usage: Arc::new(Usages { sessions: sessions.clone(), consensus: consensus.clone() }),
+            proxies: Arc::new(heard.clone()),
+            metrics: Arc::new(Measures { store: metrics.clone(), consensus: consensus.clone() }),
+            clock: clock.clone(),
+            entropy: entropy.clone(),
+            policy: config.policy(),
+            calls_per_key: config.calls_per_key,
+            host_key_renewal: config.host_key_renewal.get(),
+            regions: Regions::new(&identity.region, &config.regions),
+            addressing,
+            web: web.clone(),
+            traffic_domain: config.traffic_domain.clone(),
+            pool: config.pool().unwrap_or_default(),
+            issues_certificates: config.acme_directory.is_some(),
+            blobs: blobs.clone(),
+            registry_host: config.registry_host.clone().unwrap_or_else(|| aws_address.clone()),
+            aws_address,
+            aws_tls: config.aws_tls,
+            registry: registry_access.map(|(url, secret)| api::dependencies::Registry { url, secret }),
+            shutdown: shutdown.child(),
+        };
+        let api = Api::new(parts, identity, registry)?;
+        let door = PeerDoor {
+            sessions: sessions.clone(),
+            channels: api.sessions(),
+            leases: leases.clone(),
+            heard: heard.clone(),
+            reconciling,
+            metrics: metrics.clone(),
+            archive: archive.clone(),
+            audit: audit.disk.clone(),
+        };
+        let keyring = Some(api.authenticator().keyring().clone());
+        let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))
+            .add_service(blobs.peer_server())
+            .add_service(AgentsServer::new(sessions.clone()))
+            .add_service(ProxiesServer::new(proxies.clone()));
+        let routes = services::routes(&api, others)?;
+        let transport = if config.aws_tls { Transport::Tls } else { Transport::Plain };
+        let aws = Endpoint::new(
+            &api,
+            routes.clone(),
+            (clock.clone(), entropy.clone()),
+            transport,
+            shutdown.child(),
+        );
+        let console = Console::new(
+            &api,
+            routes.clone(),
+            consensus.feed().clone(),
+            (clock.clone(), entropy.clone()),
+            transport,
+            shutdown.child(),
+        );
+        let images = crate::registry::Registry::new(&api, routes.clone());
+        let aws =
+            api::audit::source::remember(aws.into_routes(|routes| console.beside(images.beside(routes))));
+        metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);
+        metrics::reconcilers::register(registry, Arc::clone(&current));
+        store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
+        let (feed, silent) = (consensus.feed().clone(), leases.clone());
+        let (seen, live) = (heard.clone(), heard.clone());
+        let measured = metrics.clone();
+        let (samples, said) = (sessions.samples().clone(), heard.clone());
+        let context = Context {
+            view: Arc::new(move || feed.view()),
+            proposer,
+            entropy,
+            policy: config.policy(),
+            liveness: Arc::new(move |view| {
+                // The state of the deployment's own region has the others in it.
+                if view.region().is_none() {
+                    silent.forget_unknown(view);
+                }
+                (silent.silent(view, VOUCHED_WINDOW), silent.returned(view, VOUCHED_WINDOW))
+            }),
+            sight: Arc::new(move |view| seen.seen(view)),
+            holders: Arc::new(move |view| live.live(view)),
+            measured: Arc::new(move |view| measured.of(&view.scope().region)),
+            loads: Arc::new(move |view, key, now| samples.of(view, key, &said.reports(), now)),
+        };
+        let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
+        let issuer = config.acme_directory.clone().map(|directory| {
+            let feed = consensus.feed().clone();
+            let key = Arc::new(SealingKey::of(identity, move || feed.view())?);
+            let (heard, entropy) = (heard.clone(), context.entropy.clone());
+            Ok::<_, NotASealingKey>(Issuer { directory, binding, web: web.clone(), key, heard, entropy })
+        });
+        Ok(Self {
+            issuer: issuer.transpose()?,
+            routes,
+            aws,
+            sessions,
+            leases,
+            proxies,
+            heard,
+            context,
+            web,
+            workers: (
+                volume::Worker::new(api.handlers()),
+                host::Worker::new(api.handlers()),
+                ecr::Worker::new(api.handlers()),
+            ),
+            current,
+            usage: api.usage(),
+            metrics,
+            remote_write: config.remote_write.clone(),
+            disk,
+            archive,
+            traffic_domain: config.traffic_domain.clone(),
+        })
+    }
+
+    /// Starts what only makes sense for a controller that takes part.
+    pub(super) fn start(self, consensus: &Consensus, shutdown: &Shutdown) {
+        let until = |name, future: futures::future::BoxFuture<'static, ()>| {
+            let token = shutdown.token().clone();
+            shutdown.spawn(name, OnError::Shutdown, async move {
+                token.run_until_cancelled_owned(future).await;
+                Ok::<(), std::convert::Infallible>(())
+            });
+        };
+        until("manifests", Box::pin(self.sessions.clone().follow(consensus.feed().clone())));
+        let samples = self.sessions.samples().clone();
+        let clock = || consensus.clock().clone();
+        until("metrics", Box::pin(store::metrics::keep(self.metrics.clone(), clock())));
+        until(
+            "metric replication",
+            Box::pin(store::metrics::fill(self.metrics.clone(), consensus.clone(), clock())),
+        );
+        if let Some(url) = self.remote_write {
+            let (store, web) = (self.metrics.clone(), self.web.clone());
+            until(
+                "remote write",
+                Box::pin(store::metrics::forward::forward(store, consensus.clone(), web, url)),
+            );
+        }
+        let looking =
+            collect::observe(self.metrics, consensus.clone(), samples.clone(), self.heard.clone(), clock());
+        until("minutes", Box::pin(looking));
+        until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
+        until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
+        until("JWKS refresh", Box::pin(self.proxies.clone().follow_key_sets()));
+        until("proxy heartbeats", Box::pin(heartbeat::report(self.proxies.clone(), self.heard.clone())));
+        until(
+            "liveness",
+            Box::pin(session::liveness::report(
+                self.sessions,
+                self.leases.clone(),
+                self.proxies,
+                self.heard.clone(),
+            )),
+        );
+        if let Some(disk) = self.disk {
+            let (archive, entropy) = (self.archive, self.context.entropy.clone());
+            until("log replication", Box::pin(logs::fill(disk.clone(), archive, entropy)));
+            let sweep = logs::sweep(disk, consensus.clone());
+            until("log sweep", Box::pin(sweep));
+        }
+        until("registry host", Box::pin(self.workers.2.clone().announce()));
+        until("key use", Box::pin(note_key_use(self.usage, self.context.proposer.clone())));
+        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer, self.workers));
+        let begin = move || {
+            leases.reset();
+            heard.reset();
+            samples.reset();
+        };
+        let lead = leader::run(consensus.clone(), self.context, begin, web, self.current, shutdown.clone());
+        until("leader", Box::pin(lead));
+    }
+}
+
+/// Writes down when keys were last used. What cannot be written now is told again when it is used again.
+async fn note_key_use(usage: Usage, proposer: Proposer) {
+    loop {
+        tokio::time::sleep(KEY_USE_PERIOD).await;
+        let news = usage.take_news();
+        if news.is_empty() {
+            continue;
+        }
+        if let Err(error) = proposer.propose(Command::NoteKeyUse(news)).await {
+            tracing::debug!(%error, "cannot record when access keys were last used");
+        }
+    }
+}

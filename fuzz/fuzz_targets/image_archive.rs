@@ -1,0 +1,18 @@
+//! Any file as an image archive is rejected, or has its layers within the file.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+// The CLI has no library target.
+#[path = "../../ctl/src/image"]
+#[allow(dead_code, reason = "the rest is used by the CLI")]
+mod image {
+    pub(crate) mod archive;
+}
+
+fuzz_target!(|file: &[u8]| {
+    let images = image::archive::read(std::io::Cursor::new(file)).unwrap_or_default();
+    for layer in images.iter().flat_map(|image| &image.layers) {
+        assert!(layer.extent.offset + layer.extent.size <= file.len() as u64);
+    }
+});

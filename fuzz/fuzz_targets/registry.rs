@@ -1,0 +1,8 @@
+//! Any text as a path, a range or an authentication challenge of the OCI Distribution API.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: &str| {
+    berth_controller::registry::fuzz(input);
+});

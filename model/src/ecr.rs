@@ -1,0 +1,104 @@
+//! The image registry: repositories, their images, tags and layers, and pull-through cache rules.
+//!
+//! Only names, digests and sizes are here. Manifests and layers are in the blob store, where they are written before the
+//! command that names them is proposed.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::core::digest::Digest;
+use crate::core::time::Timestamp;
+
+pub(crate) mod apply;
+mod command;
+pub mod lifecycle;
+pub mod limits;
+pub mod manifest;
+pub mod name;
+pub mod plan;
+mod repository;
+#[cfg(test)]
+mod tests;
+pub mod validate;
+pub mod view;
+
+pub use command::{Command, Deletion, PutImage, Setting};
+pub use name::{Local, Reference};
+pub use repository::{Image, Layer, Mutability, Repository, Tagged};
+
+/// The prefix of a cache rule that applies to every repository without a more specific rule. Source: ECR API.
+pub const ROOT: &str = "ROOT";
+
+/// The registry of one region.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Tables {
+    /// By name.
+    pub repositories: OrdMap<String, Arc<Repository>>,
+    /// By prefix.
+    pub cache_rules: OrdMap<String, CacheRule>,
+    /// The hosts that controllers put into `repositoryUri`, oldest first. Images of these hosts are pulled from here.
+    pub hosts: Vec<String>,
+}
+
+/// Repositories below a prefix are copies of those in another registry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheRule {
+    /// Without a slash at the end, or [`ROOT`].
+    pub prefix: String,
+    /// As it was given: a host, or a URL.
+    pub url: String,
+    /// AWS's name for the upstream registry, if it has one.
+    pub upstream: Option<String>,
+    /// Replaces the prefix in the upstream name, unless it is [`ROOT`].
+    pub upstream_prefix: String,
+    /// The secret with the user name and the access token.
+    pub credential_arn: Option<String>,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// When it was last changed.
+    pub updated_at: Timestamp,
+}
+
+// === impl Tables ===
+
+impl Tables {
+    /// Whether there are no repositories and no cache rules.
+    pub fn is_empty(&self) -> bool {
+        self.repositories.is_empty() && self.cache_rules.is_empty()
+    }
+
+    /// The manifests and layers of all repositories, with their sizes. A blob may come more than once.
+    pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64)> {
+        self.repositories.values().flat_map(|repository| repository.blobs())
+    }
+
+    /// The rule that covers a repository, and the repository's name in the upstream registry.
+    pub fn cache_rule(&self, repository: &str) -> Option<(&CacheRule, String)> {
+        let specific = repository.rmatch_indices('/').find_map(|(at, _)| {
+            self.cache_rules.get(&repository[..at]).map(|rule| (rule, &repository[at + 1..]))
+        });
+        let (rule, rest) = specific.or_else(|| self.cache_rules.get(ROOT).map(|rule| (rule, repository)))?;
+        let upstream = match rule.upstream_prefix.as_str() {
+            ROOT => rest.to_owned(),
+            prefix => format!("{prefix}/{rest}"),
+        };
+        Some((rule, upstream))
+    }
+
+    /// What counts against [`limits::ENTRIES`].
+    fn entries(&self) -> usize {
+        self.repositories.values().map(|repository| repository.entries()).sum()
+    }
+}
+
+// === impl CacheRule ===
+
+impl CacheRule {
+    /// The scheme and the authority of the upstream registry.
+    pub fn origin(&self) -> String {
+        let url = self.url.trim_end_matches('/');
+        if url.contains("://") { url.to_owned() } else { format!("https://{url}") }
+    }
+}

@@ -1,0 +1,56 @@
+//! Garbage collection: images that a lifecycle policy expires, deleted images that are no longer needed, and layers that
+//! no image refers to. The blob store then deletes the bytes that the state no longer names.
+
+use std::time::Duration;
+
+use super::lifecycle::Policy;
+use super::limits::REMOVALS;
+use super::view::{Usage, expiring};
+use super::{Command, Repository};
+use crate::core::digest::Digest;
+use crate::core::time::Timestamp;
+use crate::state::State;
+
+/// What to remove from a repository now. `grace` is how long a push may take.
+pub fn collect(repository: &Repository, region: &State, now: Timestamp, grace: Duration) -> Vec<Command> {
+    let (name, settled) = (|| repository.name.clone(), now.minus(grace));
+    let mut commands = Vec::new();
+    let images = images(repository, region, settled, now);
+    if !images.is_empty() {
+        commands.push(Command::ExpireImages { repository: name(), images });
+    }
+    let unused =
+        repository.layers.iter().filter(|(_, layer)| layer.references == 0 && layer.used_at <= settled);
+    let digests: Vec<Digest> = unused.map(|(digest, _)| digest.clone()).take(REMOVALS).collect();
+    if !digests.is_empty() {
+        commands.push(Command::RemoveLayers { repository: name(), digests, unused_since: Some(settled) });
+    }
+    commands
+}
+
+fn images(
+    repository: &Repository,
+    region: &State,
+    settled: Timestamp,
+    now: Timestamp,
+) -> Vec<(Digest, Vec<String>)> {
+    let policy = repository.lifecycle.as_deref().and_then(|text| Policy::parse(text).ok());
+    let expired = policy.map(|policy| expiring(repository, &policy, settled, now)).unwrap_or_default();
+    let mut candidates = repository
+        .images
+        .iter()
+        .filter(|(digest, image)| image.is_deleted || expired.contains_key(digest))
+        .peekable();
+    if candidates.peek().is_none() {
+        return Vec::new();
+    }
+    let (usage, indexed) = (Usage::of(repository, region), repository.indexed());
+    let mut entries = 0;
+    let unused = candidates.filter(|(digest, _)| !usage.needs(digest) && !indexed.contains(digest));
+    let batch = unused.take_while(|(_, image)| {
+        let has_room = entries < REMOVALS;
+        entries += 1 + image.tags.len();
+        has_room
+    });
+    batch.map(|(digest, image)| (digest.clone(), image.tags.clone())).collect()
+}

@@ -1,0 +1,287 @@
+//! One repository. Its methods keep tags, images and the reference counts of layers consistent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::limits::{BYTES_PER_ENTRY, IMAGES_PER_REPOSITORY, TAGS_PER_IMAGE};
+use super::manifest::Manifest;
+use super::{PutImage, Reference};
+use crate::core::digest::Digest;
+use crate::core::error::{ApiError, EcrError, Exception};
+use crate::core::pattern::is_like;
+use crate::core::time::Timestamp;
+use crate::iam::policy::Document;
+
+/// A repository.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Repository {
+    /// Unique in its region.
+    pub name: String,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// Which tags may move.
+    pub mutability: Mutability,
+    /// Stored and returned. Images then report that no scanner is configured.
+    pub scan_on_push: bool,
+    /// The repository policy.
+    pub policy: Option<Document>,
+    /// The lifecycle policy, as it was given.
+    pub lifecycle: Option<String>,
+    /// The lifecycle policy of the last preview.
+    pub preview: Option<String>,
+    /// Resource tags.
+    pub resource_tags: BTreeMap<String, String>,
+    /// By the digest of their manifest.
+    pub images: OrdMap<Digest, Arc<Image>>,
+    /// Image tags.
+    pub tags: OrdMap<String, Tagged>,
+    /// Layers and configurations.
+    pub layers: OrdMap<Digest, Layer>,
+    /// The sum of [`Image::entries`].
+    pub(super) image_entries: usize,
+}
+
+/// Which tags may move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mutability {
+    /// The rule for most tags.
+    pub is_immutable: bool,
+    /// Patterns of the tags for which the opposite holds.
+    pub exclusions: Vec<String>,
+}
+
+/// An image, an index or an artifact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Image {
+    /// What its manifest says.
+    pub manifest: Manifest,
+    /// The tags that point at it.
+    pub tags: Vec<String>,
+    /// When it was first pushed.
+    pub pushed_at: Timestamp,
+    /// Whether it was deleted while something needed it. Only hosts can still pull it, by digest.
+    pub is_deleted: bool,
+}
+
+/// What a tag points at.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tagged {
+    /// The image.
+    pub digest: Digest,
+    /// When the upstream registry last confirmed it. A pushed tag has none.
+    pub checked_at: Option<Timestamp>,
+}
+
+/// A blob that belongs to a repository.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layer {
+    /// In bytes.
+    pub size: u64,
+    /// The number of images that refer to it.
+    pub references: u32,
+    /// Without references, it is removed one grace period after this.
+    pub used_at: Timestamp,
+    /// False for a layer of a cached image that nobody has pulled yet.
+    pub is_stored: bool,
+}
+
+// === impl Repository ===
+
+impl Repository {
+    /// An empty repository with default settings.
+    pub fn new(name: &str, now: Timestamp) -> Self {
+        Self { name: name.to_owned(), created_at: now, ..Self::default() }
+    }
+
+    /// The images that are not deleted.
+    pub fn visible(&self) -> impl Iterator<Item = (&Digest, &Image)> {
+        self.images.iter().filter(|(_, image)| !image.is_deleted).map(|(digest, image)| (digest, &**image))
+    }
+
+    /// An image, even if it is deleted.
+    pub fn find(&self, reference: &Reference) -> Option<(&Digest, &Image)> {
+        let digest = match reference {
+            Reference::Tag(tag) => &self.tags.get(tag)?.digest,
+            Reference::Digest(digest) => digest,
+        };
+        self.images.get_key_value(digest).map(|(digest, image)| (digest, &**image))
+    }
+
+    /// An image that is not deleted.
+    pub fn image(&self, reference: &Reference) -> Option<(&Digest, &Image)> {
+        self.find(reference).filter(|(_, image)| !image.is_deleted)
+    }
+
+    /// A layer whose bytes are in the blob store.
+    pub fn layer(&self, digest: &Digest) -> Option<&Layer> {
+        self.layers.get(digest).filter(|layer| layer.is_stored)
+    }
+
+    /// The images that an index lists.
+    pub fn indexed(&self) -> BTreeSet<&Digest> {
+        self.visible().flat_map(|(_, image)| image.manifest.children.keys()).collect()
+    }
+
+    /// Its manifests and layers in the blob store.
+    pub fn blobs(&self) -> impl Iterator<Item = (&Digest, u64)> {
+        let manifests = self.images.iter().map(|(digest, image)| (digest, image.manifest.size));
+        let layers = self.layers.iter().filter(|(_, layer)| layer.is_stored);
+        manifests.chain(layers.map(|(digest, layer)| (digest, layer.size)))
+    }
+
+    /// Rejects an image that is incomplete, moves an immutable tag or exceeds a limit.
+    pub fn check(&self, put: &PutImage) -> Result<(), ApiError> {
+        if !put.is_cached {
+            let size = |digest: &Digest| self.layer(digest).map(|layer| layer.size);
+            self.check_references(&put.manifest.layers, size, EcrError::LayersNotFound, "layers")?;
+            let size =
+                |digest: &Digest| Some(self.images.get(digest).filter(|it| !it.is_deleted)?.manifest.size);
+            self.check_references(
+                &put.manifest.children,
+                size,
+                EcrError::ReferencedImagesNotFound,
+                "images",
+            )?;
+        }
+        let existing = self.images.get(&put.digest);
+        if existing.is_none() && self.images.len() >= IMAGES_PER_REPOSITORY {
+            return Err(exceeded(format!("A repository can have at most {IMAGES_PER_REPOSITORY} images.")));
+        }
+        let Some(tag) = &put.tag else { return Ok(()) };
+        match self.tags.get(tag) {
+            Some(tagged) if tagged.digest == put.digest => Ok(()),
+            Some(_) if self.mutability.is_fixed(tag) => Err(ApiError::new(
+                EcrError::ImageTagAlreadyExists.into(),
+                format!(
+                    "The image tag '{tag}' already exists in the '{}' repository and cannot be overwritten because \
+                     the tag is immutable.",
+                    self.name
+                ),
+            )),
+            _ if existing.is_some_and(|image| image.tags.len() >= TAGS_PER_IMAGE) => {
+                Err(exceeded(format!("An image can have at most {TAGS_PER_IMAGE} tags.")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the image is already here, with that tag.
+    pub fn has(&self, put: &PutImage) -> bool {
+        let image = self.images.get(&put.digest).filter(|image| !image.is_deleted);
+        image.is_some_and(|image| put.tag.as_ref().is_none_or(|tag| image.tags.contains(tag)))
+    }
+
+    pub(super) fn entries(&self) -> usize {
+        self.image_entries + self.tags.len() + self.layers.len()
+    }
+
+    /// Adds a layer whose bytes are in the blob store.
+    pub(super) fn add_layer(&mut self, digest: &Digest, size: u64, now: Timestamp) {
+        let references = self.layers.get(digest).map_or(0, |layer| layer.references);
+        self.layers.insert(digest.clone(), Layer { size, references, used_at: now, is_stored: true });
+    }
+
+    /// Adds an image that passed [`Self::check`].
+    pub(super) fn put(&mut self, put: &PutImage, now: Timestamp) {
+        if let Some(image) = self.images.get_mut(&put.digest) {
+            if image.is_deleted {
+                let image = Arc::make_mut(image);
+                (image.is_deleted, image.pushed_at) = (false, now);
+            }
+        } else {
+            for (digest, size) in &put.manifest.layers {
+                let missing = Layer { size: *size, references: 0, used_at: now, is_stored: false };
+                self.layers.entry(digest.clone()).or_insert(missing).references += 1;
+            }
+            let image =
+                Image { manifest: put.manifest.clone(), tags: Vec::new(), pushed_at: now, is_deleted: false };
+            self.image_entries += image.entries();
+            self.images.insert(put.digest.clone(), Arc::new(image));
+        }
+        let Some(tag) = &put.tag else { return };
+        self.untag(tag);
+        let checked_at = put.is_cached.then_some(now);
+        self.tags.insert(tag.clone(), Tagged { digest: put.digest.clone(), checked_at });
+        if let Some(image) = self.images.get_mut(&put.digest) {
+            let tags = &mut Arc::make_mut(image).tags;
+            tags.insert(tags.partition_point(|other| other < tag), tag.clone());
+        }
+    }
+
+    pub(super) fn untag(&mut self, tag: &str) {
+        if let Some(image) = self.tags.remove(tag).and_then(|tagged| self.images.get_mut(&tagged.digest)) {
+            Arc::make_mut(image).tags.retain(|other| other != tag);
+        }
+    }
+
+    /// Removes the tags of an image and marks it as deleted.
+    pub(super) fn hide(&mut self, digest: &Digest) {
+        let Some(image) = self.images.get_mut(digest).map(Arc::make_mut) else { return };
+        image.is_deleted = true;
+        for tag in std::mem::take(&mut image.tags) {
+            self.tags.remove(&tag);
+        }
+    }
+
+    /// Removes an image. Its layers stay for the grace period, since a push may have been told that they exist.
+    pub(super) fn remove(&mut self, digest: &Digest, now: Timestamp) {
+        self.hide(digest);
+        let Some(image) = self.images.remove(digest) else { return };
+        self.image_entries -= image.entries();
+        for digest in image.manifest.layers.keys() {
+            if let Some(layer) = self.layers.get_mut(digest) {
+                (layer.references, layer.used_at) = (layer.references - 1, now);
+            }
+        }
+    }
+
+    fn check_references(
+        &self,
+        references: &BTreeMap<Digest, u64>,
+        size_of: impl Fn(&Digest) -> Option<u64>,
+        error: EcrError,
+        kind: &str,
+    ) -> Result<(), ApiError> {
+        let missing: Vec<&str> =
+            references.keys().filter(|it| size_of(it).is_none()).map(Digest::as_str).take(10).collect();
+        if !missing.is_empty() {
+            let message = format!(
+                "The manifest refers to {kind} that are not in the repository '{}': {}",
+                self.name,
+                missing.join(", ")
+            );
+            return Err(ApiError::new(error.into(), message));
+        }
+        match references.iter().find(|(digest, size)| size_of(digest) != Some(**size)) {
+            Some((digest, size)) => {
+                Err(ApiError::invalid(format!("Invalid image manifest: the size of {digest} is not {size}.")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+// === impl Image ===
+
+impl Image {
+    fn entries(&self) -> usize {
+        let manifest = &self.manifest;
+        let annotations = manifest.annotations.len() + manifest.annotation_bytes() / BYTES_PER_ENTRY;
+        1 + manifest.layers.len() + manifest.children.len() + annotations
+    }
+}
+
+// === impl Mutability ===
+
+impl Mutability {
+    fn is_fixed(&self, tag: &str) -> bool {
+        self.is_immutable != self.exclusions.iter().any(|pattern| is_like(tag, pattern))
+    }
+}
+
+pub(super) fn exceeded(message: String) -> ApiError {
+    ApiError::new(Exception::LimitExceeded, message)
+}

@@ -1,0 +1,170 @@
+//! Pull-through cache rules.
+
+use berth_proto::ecr::v1 as pb;
+
+use super::{bounds, check_registry, registry_id};
+use crate::core::error::{ApiError, EcrError};
+use crate::core::page::Order;
+use crate::core::time::Timestamp;
+use crate::ecr::name::check_repository;
+use crate::ecr::{CacheRule, Command, ROOT};
+use crate::secretsmanager;
+use crate::state::State;
+use crate::validate::Accepted;
+
+/// AWS's names for upstream registries, and how their hosts end. Source: ECR API.
+const UPSTREAMS: [(&str, &str); 9] = [
+    ("ecr", ".amazonaws.com"),
+    ("ecr-public", "public.ecr.aws"),
+    ("quay", "quay.io"),
+    ("k8s", "registry.k8s.io"),
+    ("docker-hub", "registry-1.docker.io"),
+    ("github-container-registry", "ghcr.io"),
+    ("azure-container-registry", ".azurecr.io"),
+    ("gitlab-container-registry", "registry.gitlab.com"),
+    ("chainguard", "cgr.dev"),
+];
+
+/// The rule with this prefix.
+pub fn find<'a>(prefix: &str, region: &'a State) -> Result<&'a CacheRule, ApiError> {
+    region.ecr.cache_rules.get(prefix.trim_end_matches('/')).ok_or_else(|| {
+        let message = format!("The pull through cache rule with the prefix '{prefix}' does not exist.");
+        ApiError::new(EcrError::PullThroughCacheRuleNotFound.into(), message)
+    })
+}
+
+/// CreatePullThroughCacheRule. Unlike ECR, it accepts any registry as the upstream.
+pub fn create(
+    request: &pb::CreatePullThroughCacheRuleRequest,
+    region: &State,
+    now: Timestamp,
+) -> Accepted<pb::CreatePullThroughCacheRuleResponse> {
+    check_registry(request.registry_id(), region)?;
+    let url = request.upstream_registry_url();
+    check_url(url)?;
+    let upstream = match request.upstream_registry() {
+        "" => UPSTREAMS.iter().find(|(_, host)| url.ends_with(host)),
+        name => {
+            let unknown = || ApiError::invalid(format!("Unknown upstreamRegistry '{name:.100}'."));
+            Some(UPSTREAMS.iter().find(|(known, _)| *known == name).ok_or_else(unknown)?)
+        }
+    };
+    let rule = CacheRule {
+        prefix: prefix(request.ecr_repository_prefix())?,
+        url: url.to_owned(),
+        upstream: upstream.map(|(name, _)| (*name).to_owned()),
+        upstream_prefix: prefix(request.upstream_repository_prefix.as_deref().unwrap_or(ROOT))?,
+        credential_arn: credential(request.credential_arn(), region)?,
+        created_at: now,
+        updated_at: now,
+    };
+    let shown = render(&rule, region);
+    let response = pb::CreatePullThroughCacheRuleResponse {
+        ecr_repository_prefix: shown.ecr_repository_prefix,
+        upstream_registry_url: shown.upstream_registry_url,
+        created_at: shown.created_at,
+        registry_id: shown.registry_id,
+        upstream_registry: shown.upstream_registry,
+        credential_arn: shown.credential_arn,
+        upstream_repository_prefix: shown.upstream_repository_prefix,
+    };
+    Ok((response, Command::CreateCacheRule(rule).into()))
+}
+
+/// UpdatePullThroughCacheRule.
+pub fn update(
+    request: &pb::UpdatePullThroughCacheRuleRequest,
+    region: &State,
+    now: Timestamp,
+) -> Accepted<pb::UpdatePullThroughCacheRuleResponse> {
+    check_registry(request.registry_id(), region)?;
+    let rule = find(request.ecr_repository_prefix(), region)?;
+    let credential_arn = credential(request.credential_arn(), region)?;
+    let response = pb::UpdatePullThroughCacheRuleResponse {
+        ecr_repository_prefix: Some(rule.prefix.clone()),
+        registry_id: registry_id(region),
+        updated_at: Some(now.to_message()),
+        credential_arn: credential_arn.clone(),
+        upstream_repository_prefix: render(rule, region).upstream_repository_prefix,
+    };
+    Ok((response, Command::UpdateCacheRule { prefix: rule.prefix.clone(), credential_arn }.into()))
+}
+
+/// DescribePullThroughCacheRules.
+pub fn describe(
+    request: &pb::DescribePullThroughCacheRulesRequest,
+    region: &State,
+) -> Result<pb::DescribePullThroughCacheRulesResponse, ApiError> {
+    check_registry(request.registry_id(), region)?;
+    let rules: Vec<&CacheRule> = match request.ecr_repository_prefixes.as_slice() {
+        [] => region.ecr.cache_rules.values().collect(),
+        prefixes => prefixes.iter().map(|prefix| find(prefix, region)).collect::<Result<_, _>>()?,
+    };
+    let bounds = bounds(request.next_token.as_deref(), request.max_results)?;
+    let page = bounds.cut(rules, Order::Ascending, |rule| rule.prefix.clone());
+    Ok(pb::DescribePullThroughCacheRulesResponse {
+        pull_through_cache_rules: page.items.into_iter().map(|rule| render(rule, region)).collect(),
+        next_token: page.next_token,
+    })
+}
+
+/// DeletePullThroughCacheRule. The cached images stay.
+pub fn delete(
+    request: &pb::DeletePullThroughCacheRuleRequest,
+    region: &State,
+) -> Accepted<pb::DeletePullThroughCacheRuleResponse> {
+    check_registry(request.registry_id(), region)?;
+    let rule = find(request.ecr_repository_prefix(), region)?;
+    let shown = render(rule, region);
+    let response = pb::DeletePullThroughCacheRuleResponse {
+        ecr_repository_prefix: shown.ecr_repository_prefix,
+        upstream_registry_url: shown.upstream_registry_url,
+        created_at: shown.created_at,
+        registry_id: shown.registry_id,
+        credential_arn: shown.credential_arn,
+        upstream_repository_prefix: shown.upstream_repository_prefix,
+    };
+    Ok((response, Command::DeleteCacheRule(rule.prefix.clone()).into()))
+}
+
+/// A rule as the API shows it.
+pub fn render(rule: &CacheRule, region: &State) -> pb::PullThroughCacheRule {
+    pb::PullThroughCacheRule {
+        ecr_repository_prefix: Some(rule.prefix.clone()),
+        upstream_registry_url: Some(rule.url.clone()),
+        created_at: Some(rule.created_at.to_message()),
+        registry_id: registry_id(region),
+        credential_arn: rule.credential_arn.clone(),
+        upstream_repository_prefix: Some(rule.upstream_prefix.clone()).filter(|prefix| prefix != ROOT),
+        upstream_registry: rule.upstream.clone(),
+        updated_at: Some(rule.updated_at.to_message()),
+    }
+}
+
+fn prefix(text: &str) -> Result<String, ApiError> {
+    let text = text.trim_end_matches('/');
+    if text != ROOT {
+        check_repository(text)?;
+    }
+    Ok(text.to_owned())
+}
+
+fn check_url(url: &str) -> Result<(), ApiError> {
+    let authority = ["https://", "http://"].iter().find_map(|scheme| url.strip_prefix(scheme)).unwrap_or(url);
+    let authority = authority.trim_end_matches('/');
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
+    if (1..=255).contains(&authority.len()) && authority.bytes().all(is_allowed) && url.len() <= 300 {
+        return Ok(());
+    }
+    Err(ApiError::invalid("upstreamRegistryUrl must be HOST[:PORT], optionally after https:// or http://."))
+}
+
+fn credential(arn: &str, region: &State) -> Result<Option<String>, ApiError> {
+    if arn.is_empty() {
+        return Ok(None);
+    }
+    let missing =
+        |_| ApiError::new(EcrError::SecretNotFound.into(), format!("The secret {arn} does not exist."));
+    let secret = secretsmanager::validate::find(arn, region).map_err(missing)?;
+    Ok(Some(secretsmanager::validate::arn(secret, region.scope())))
+}

@@ -1,0 +1,76 @@
+//! Layers. Their bytes are the controller's business, so only what the state decides is here.
+
+use std::time::Duration;
+
+use berth_proto::ecr::v1 as pb;
+
+use super::{check_batch, find, signed};
+use crate::core::digest::Digest;
+use crate::core::error::{ApiError, EcrError};
+use crate::core::time::Timestamp;
+use crate::ecr::{Command, Layer, Repository, view};
+use crate::state::State;
+use crate::validate::Decided;
+
+/// A layer whose bytes are in the blob store.
+pub fn stored<'a>(repository: &'a Repository, digest: &Digest) -> Result<&'a Layer, ApiError> {
+    repository.layer(digest).ok_or_else(|| not_found(&repository.name, digest))
+}
+
+/// The error for a layer that a repository does not have.
+pub fn not_found(repository: &str, digest: &Digest) -> ApiError {
+    let message = format!("The layer {digest} does not exist in the repository '{repository}'");
+    ApiError::new(EcrError::LayersNotFound.into(), message)
+}
+
+/// The first step of BatchCheckLayerAvailability. A client that is told that a layer exists does not upload it, so a
+/// layer without references gets a new grace period unless most of the current one is left.
+pub fn touch(
+    request: &pb::BatchCheckLayerAvailabilityRequest,
+    region: &State,
+    now: Timestamp,
+    grace: Duration,
+) -> Decided<()> {
+    let repository = find(request.registry_id(), request.repository_name(), region)?;
+    check_batch("layerDigests", &request.layer_digests)?;
+    let is_aging = |digest: &Digest| {
+        repository
+            .layer(digest)
+            .is_some_and(|layer| layer.references == 0 && now.since(layer.used_at) > grace / 4)
+    };
+    let digests: Vec<Digest> =
+        request.layer_digests.iter().filter_map(|it| it.parse().ok()).filter(is_aging).collect();
+    let touch = |digests| Command::TouchLayers { repository: repository.name.clone(), digests }.into();
+    Ok(((), Some(digests).filter(|digests| !digests.is_empty()).map(touch)))
+}
+
+/// The response of BatchCheckLayerAvailability, as far as the state knows.
+pub fn availability(
+    request: &pb::BatchCheckLayerAvailabilityRequest,
+    region: &State,
+) -> Result<pb::BatchCheckLayerAvailabilityResponse, ApiError> {
+    let repository = view::repository(request.repository_name(), region)?;
+    let mut response = pb::BatchCheckLayerAvailabilityResponse::default();
+    for text in &request.layer_digests {
+        let layer_digest = Some(text.clone());
+        match text.parse::<Digest>() {
+            Ok(digest) => {
+                let layer = repository.layer(&digest);
+                response.layers.push(pb::Layer {
+                    layer_digest,
+                    layer_availability: Some(
+                        if layer.is_some() { "AVAILABLE" } else { "UNAVAILABLE" }.to_owned(),
+                    ),
+                    layer_size: layer.and_then(|layer| signed(layer.size)),
+                    media_type: None,
+                });
+            }
+            Err(error) => response.failures.push(pb::LayerFailure {
+                layer_digest,
+                failure_code: Some("InvalidLayerDigest".to_owned()),
+                failure_reason: Some(error.to_string()),
+            }),
+        }
+    }
+    Ok(response)
+}

@@ -1,0 +1,91 @@
+//! Read-only queries on the registry of a region.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::lifecycle::Policy;
+use super::name::{check_repository, split_image};
+use super::{Image, Local, Repository, Tables};
+use crate::core::digest::Digest;
+use crate::core::error::{ApiError, EcrError};
+use crate::core::time::Timestamp;
+use crate::state::State;
+
+mod usage;
+
+pub use usage::{Usage, User};
+
+// === impl State ===
+
+impl State {
+    /// The registry of this region.
+    pub fn ecr(&self) -> &Tables {
+        &self.ecr
+    }
+}
+
+/// The repository with this name.
+pub fn repository<'a>(name: &str, region: &'a State) -> Result<&'a Repository, ApiError> {
+    check_repository(name)?;
+    region.ecr.repositories.get(name).map(|repository| &**repository).ok_or_else(|| {
+        let account = &region.scope().account;
+        let message =
+            format!("The repository with name '{name}' does not exist in the registry with id '{account}'");
+        ApiError::new(EcrError::RepositoryNotFound.into(), message)
+    })
+}
+
+/// The ARN of a repository.
+pub fn arn(repository: &str, region: &State) -> String {
+    let scope = region.scope();
+    format!("arn:{}:ecr:{}:{}:repository/{repository}", scope.partition, scope.region, scope.account)
+}
+
+/// The host that ECR would have for this account and region.
+pub fn aws_host(region: &State) -> String {
+    format!("{}.dkr.ecr.{}.amazonaws.com", region.scope().account, region.scope().region)
+}
+
+/// The image in the built-in registry that an image name means. Any other name is pulled from where it says.
+pub fn resolve(image: &str, region: &State) -> Option<Local> {
+    let tables = &region.ecr;
+    if tables.is_empty() {
+        return None;
+    }
+    let (host, local) = split_image(image)?;
+    let numeric = host.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+    let is_own = |known: &String| known.eq_ignore_ascii_case(host) || Some(known) == numeric.as_ref();
+    let exists =
+        tables.repositories.contains_key(&local.repository) || tables.cache_rule(&local.repository).is_some();
+    (exists && (host == aws_host(region) || tables.hosts.iter().any(is_own))).then_some(local)
+}
+
+/// The images whose subject is `subject`.
+pub fn referrers<'a>(
+    repository: &'a Repository,
+    subject: &'a Digest,
+) -> impl Iterator<Item = (&'a Digest, &'a Image)> {
+    repository.visible().filter(move |(_, image)| image.manifest.subject.as_ref() == Some(subject))
+}
+
+/// The images that a lifecycle policy expires, each with the priority of its rule, whether or not they are in use.
+///
+/// The parts of an index and the artifacts of an image never expire before it, and count only if they have a tag.
+/// Untagged images that were pushed after `settled` are ignored, because their index may still be on its way.
+pub fn expiring<'a>(
+    repository: &'a Repository,
+    policy: &Policy,
+    settled: Timestamp,
+    now: Timestamp,
+) -> BTreeMap<&'a Digest, u16> {
+    let mut dependents: BTreeSet<&Digest> = repository.indexed();
+    let is_visible = |digest: &Digest| repository.images.get(digest).is_some_and(|image| !image.is_deleted);
+    let attached =
+        repository.visible().filter(|(_, image)| image.manifest.subject.as_ref().is_some_and(is_visible));
+    dependents.extend(attached.map(|(digest, _)| digest));
+    let counts = |(digest, image): &(&Digest, &Image)| {
+        !image.tags.is_empty() || (!dependents.contains(digest) && image.pushed_at <= settled)
+    };
+    let mut expiring = policy.expire(repository.visible().filter(counts).collect(), now);
+    expiring.retain(|digest, _| !dependents.contains(digest));
+    expiring
+}
