@@ -140,6 +140,10 @@ pub struct Args {
     /// Name or ARN of the secret with the registry's {"username": …, "password": …}.
     #[arg(long, env = "BERTH_REGISTRY_SECRET", value_name = "SECRET")]
     registry_secret: Option<String>,
+    /// Raft election timeout, 250ms to 1s. Raise it on all controllers if slow disks or busy hosts cause elections
+    /// [default: 250ms].
+    #[arg(long, env = "BERTH_ELECTION_TIMEOUT", value_name = "DURATION")]
+    election_timeout: Option<NonZeroDuration>,
     /// Take a snapshot after this many Raft log entries [default: 20000].
     #[arg(long, value_name = "COUNT")]
     snapshot_entries: Option<u64>,
@@ -252,6 +256,8 @@ pub struct Config {
     pub registry: Option<String>,
     /// The secret with the credentials for it.
     pub registry_secret: Option<String>,
+    /// The shortest election timeout.
+    pub election_timeout: NonZeroDuration,
     /// Entries of the log between two snapshots.
     pub snapshot_entries: u64,
     /// Mebibytes of the log between two snapshots, should they come first.
@@ -335,6 +341,7 @@ impl Default for Config {
             registry_host: None,
             registry: None,
             registry_secret: None,
+            election_timeout: crate::raft::Config::default().election_timeout_min,
             snapshot_entries: 20_000,
             snapshot_mib: LOG_MIB_BEFORE_SNAPSHOT,
             log_archive_mib: LOG_ARCHIVE_MIB,
@@ -422,6 +429,7 @@ impl Args {
             registry_host: self.registry_host.or(file.registry_host),
             registry: self.registry.or(file.registry),
             registry_secret: self.registry_secret.or(file.registry_secret),
+            election_timeout: self.election_timeout.unwrap_or(file.election_timeout),
             snapshot_entries: self.snapshot_entries.unwrap_or(file.snapshot_entries),
             snapshot_mib: self.snapshot_mib.unwrap_or(file.snapshot_mib),
             log_archive_mib: self.log_archive_mib.unwrap_or(file.log_archive_mib),

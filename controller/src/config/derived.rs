@@ -59,7 +59,7 @@ impl Config {
 
     /// What consensus is told.
     pub fn consensus(&self) -> crate::raft::Config {
-        let defaults = crate::raft::Config::default();
+        let defaults = crate::raft::Config::with_election_timeout(self.election_timeout);
         crate::raft::Config {
             snapshot_every_entries: self.snapshot_entries,
             snapshot_every_mib: self.snapshot_mib,

@@ -25,6 +25,11 @@ impl Config {
                 "instance_lost_after is {given}: below 3s a lost packet looks like a lost host"
             ));
         }
+        // Above a second, a failover outlasts the time after which controllers disconnect their agents.
+        if !(Duration::from_millis(250)..=Duration::from_secs(1)).contains(&self.election_timeout.get()) {
+            let given = self.election_timeout;
+            mistakes.push(format!("--election-timeout is {given}: it must be between 250ms and 1s"));
+        }
         let bad = self.regions.iter().filter(|name| !Regions::may_list(name));
         mistakes.extend(bad.map(|name| {
             format!(

@@ -62,6 +62,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The defaults, with the heartbeat and the longest election timeout in proportion to this shortest one.
+    pub fn with_election_timeout(min: NonZeroDuration) -> Self {
+        let fifths = |count: u32| NonZeroDuration::new(min.get() * count / 5).unwrap_or(min);
+        Self {
+            heartbeat: fifths(2),
+            election_timeout_min: min,
+            election_timeout_max: fifths(8),
+            ..Self::default()
+        }
+    }
+
     /// Every way in which the values contradict each other.
     pub fn mistakes(&self) -> Vec<String> {
         let (heartbeat, min, max) = (self.heartbeat, self.election_timeout_min, self.election_timeout_max);
@@ -141,6 +152,14 @@ mod tests {
         assert_eq!(config.mistakes(), Vec::<String>::new());
         let tick = config.heartbeat.get() * 3 / 2;
         assert!(config.election_timeout_max.get() * 2 + tick < Duration::from_secs(1));
+    }
+
+    #[test]
+    fn the_other_timeouts_follow_the_election_timeout() {
+        let of = |ms| Config::with_election_timeout(NonZeroDuration::from_millis(ms));
+        assert_eq!(of(250), Config::default());
+        assert_eq!((millis(of(1_000).heartbeat), millis(of(1_000).election_timeout_max)), (400, 1_600));
+        assert!((250..=1_000).all(|ms| of(ms).mistakes().is_empty()));
     }
 
     #[test]
