@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Everything that has to hold, in the order in which it fails fastest. Ends with how long each step and the slowest tests
-# took, and one line:
+# took, why tests failed, and one line:
 #   N passed, N failed, N skipped
 # `tests/run.sh NAME…` passes on to `cargo test`, to run a part.
 set -uo pipefail
@@ -119,5 +119,6 @@ cat "$TIMES"
 echo
 cat "$ALONE"
 sort -u "$BERTH_SKIP_LIST"
+[ "$status" = 0 ] || awk -f tests/failures.awk "$OUTPUT"
 echo "$passed passed, $failed failed, $skipped skipped"
 exit "$status"

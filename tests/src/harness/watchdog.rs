@@ -1,5 +1,6 @@
 //! Ends a test run that hangs. The test framework has no deadline of its own, and a run that never ends tells nothing.
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -35,16 +36,14 @@ impl Watchdog {
     }
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "the framework would print what it captured only at an end that never comes"
-)]
 fn end(test: &str, dir: &std::path::Path, limit: Duration) -> ! {
-    eprintln!("{test} hangs: it was given {limit:?}");
+    // Not `eprintln!`: this thread inherits the test's output capture, which the abort would discard.
+    let mut stderr = std::io::stderr();
+    let _ = writeln!(stderr, "{test} hangs: it was given {limit:?}");
     for member in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let log = member.path().join("log");
         if log.exists() {
-            eprintln!("--- the end of {} ---\n{}", log.display(), log_scan::tail(&log, 60));
+            let _ = writeln!(stderr, "--- the end of {} ---\n{}", log.display(), log_scan::tail(&log, 60));
         }
     }
     std::process::abort()
