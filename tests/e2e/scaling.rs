@@ -17,13 +17,20 @@ use berth_proto::elb::v2::DescribeLoadBalancersRequest;
 use berth_tests::harness::client::{ask, here};
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_docker;
-use berth_tests::harness::wait::{throughout, until};
+use berth_tests::harness::wait::{throughout, try_until, until};
 use tokio::time::Instant;
 
 use super::{LATER, SOON};
 
 /// Work that a request makes, in milliseconds.
-const WORK: &str = "/busy?ms=10";
+const WORK: &str = "/busy?ms=5";
+/// The target of 10 % is 12.5 ms of CPU time a second for each task. This rate needs a fifth of what two tasks may use.
+const LOW_RATE: u64 = 1;
+/// This needs three times as much as three tasks may use, so it is enough even if the machine is too busy to serve it all.
+const HIGH_RATE: u64 = 24;
+
+/// Until the current minute has ended and its metrics can be read.
+const MINUTE_IS_STORED: Duration = Duration::from_secs(90);
 
 /// Sends requests at a fixed rate, however long the responses take.
 struct Load(Arc<AtomicU64>);
@@ -98,6 +105,24 @@ fn shown() -> Vec<String> {
     shown
 }
 
+/// Gets exactly ten responses with status 404 from the tasks.
+async fn cause_ten_errors(port: u16) {
+    for _ in 0..10 {
+        until("a task responds with 404", SOON, async || {
+            let error = ask(here(port), "/none", &mut None).expect_err("there is none");
+            ensure!(format!("{error:#}").starts_with("HTTP/1.1 404"), error);
+            Ok(())
+        })
+        .await;
+    }
+}
+
+/// How often a leader has started after the first one.
+fn elections(fleet: &Fleet) -> u32 {
+    let logs: String = (0..fleet.controllers()).map(|number| fleet.log(Member::Controller(number))).collect();
+    logs.matches("leader epoch started").skip(1).map(|_| 1).sum()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_nothing() {
     if !require_docker() {
@@ -124,10 +149,10 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     let request =
         ecs::UpdateClusterSettingsRequest { cluster: Some("default".to_owned()), settings: vec![insights] };
     fleet.api().clusters.update_cluster_settings(request).await.expect("the cluster has insights");
-    let load = Load::new(port, 8);
-    let flags = ["service", "autoscale", "shop", "--cpu", "60", "--min", "2", "--max", "6"];
-    let said = fleet.berth(&flags).await.expect("it is told to");
-    assert!(said.contains("2 to 6") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
+    let load = Load::new(port, LOW_RATE);
+    let flags = |max| ["service", "autoscale", "shop", "--cpu", "10", "--min", "2", "--max", max];
+    let said = fleet.berth(&flags("4")).await.expect("it is told to");
+    assert!(said.contains("2 to 4") && said.contains("ECSServiceAverageCPUUtilization"), "{said}");
     let desired = async || anyhow::Ok(fleet.api().service("shop").await?.desired_count());
     // They are past their start only now, and none is needed beside them.
     throughout("two are enough", Duration::from_secs(40), async || {
@@ -135,16 +160,15 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
-    // 240 ms of CPU time a second and some overhead: more than 60 % of three tasks' share, less than that of four.
-    load.set(24);
-    for _ in 0..10 {
-        ask(here(port), "/none", &mut None).expect_err("there is none");
-    }
+    load.set(HIGH_RATE);
+    cause_ten_errors(port).await;
     until("four tasks are wanted", LATER, async || {
-        ensure!(desired().await? >= 4, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
+        ensure!(desired().await? == 4, "{:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
     })
     .await;
+    // From here on four tasks are too many, but the peak keeps them for five minutes.
+    load.set(LOW_RATE);
     until("who takes metrics is sent them", LATER, async || {
         let (head, body) = written.try_iter().last().context("nothing came")?;
         ensure!(head.starts_with("POST /api/v1/write HTTP/1.1\r\n"), "{head}");
@@ -154,13 +178,10 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         Ok(())
     })
     .await;
-    let count = desired().await.expect("described");
     let said = fleet.berth(&["service", "scaling", "shop"]).await.expect("it says why");
-    assert!(said.contains(&format!("Setting desired count to {count}")), "{said}");
+    assert!(said.contains("Setting desired count to 4"), "{said}");
     assert!(said.contains("2 tasks running, which requires"), "{said}");
-    let running = usize::try_from(count).expect("a count");
-    until("they run", LATER, async || fleet.running("shop", running).await.map(drop)).await;
-    let leader = fleet.leader().await;
+    until("they run", LATER, async || fleet.running("shop", 4).await.map(drop)).await;
     until("every controller has the metrics that the dashboard shows", LATER, async || {
         for number in 0..3 {
             let told = fleet.metrics(Member::Controller(number)).await?;
@@ -189,11 +210,23 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
         let shown = fleet.berth(&asked).await?;
         let shown: serde_json::Value = serde_json::from_str(&shown)?;
         let values = shown["MetricDataResults"][0]["Values"].as_array().context("no figures")?.clone();
-        anyhow::Ok(values.iter().filter_map(serde_json::Value::as_f64).fold(0.0, f64::max))
+        // A minute can end between two requests.
+        let combine = |all: f64, value: f64| if stat == "Sum" { all + value } else { all.max(value) };
+        anyhow::Ok(values.iter().filter_map(serde_json::Value::as_f64).fold(0.0, combine))
     };
-    until("errors are counted, and time is measured", LATER, async || {
+    let mut sent = 10.0;
+    let count_errors = async |sent: f64| {
         let errors = figure(&balancer, "HTTPCode_Target_4XX_Count", "Sum").await?;
-        ensure!((errors - 10.0).abs() < 0.1, "not all of them");
+        ensure!((10.0..=sent).contains(&errors), "{errors} of {sent} errors are counted");
+        Ok(())
+    };
+    // The current minute's metrics are only in the leader's memory, so each election may lose one batch of errors.
+    while let Err(error) = try_until(MINUTE_IS_STORED, async || count_errors(sent).await).await {
+        assert!(sent <= 10.0 * f64::from(elections(&fleet).min(2)), "errors are counted: {error:#}");
+        cause_ten_errors(port).await;
+        sent += 10.0;
+    }
+    until("usage and time are measured", LATER, async || {
         let received = figure(&service, "NetworkRxBytes", "Average").await?;
         ensure!(received > 100.0, "{received} bytes a second");
         let held = figure(&container, "ContainerMemoryUtilized", "Average").await?;
@@ -206,11 +239,14 @@ async fn a_service_grows_with_its_load_and_says_why_and_another_leader_changes_n
     })
     .await;
     fleet.allow_disturbance();
+    let leader = fleet.leader().await;
     fleet.kill(Member::Controller(leader));
     until("another leads", SOON, async || fleet.find_leader().await.map(drop)).await;
+    // The new leader has not seen the peak, and the limits allow a change in both directions.
+    until("the maximum is raised", SOON, async || fleet.berth(&flags("6")).await).await;
     throughout("it stays as it is", Duration::from_secs(15), async || {
         let now = fleet.api().service("shop").await?.desired_count();
-        ensure!(now == count, "{now}: {:?}", fleet.berth(&["service", "scaling", "shop"]).await);
+        ensure!(now == 4, "{now}: {:?}", fleet.berth(&["service", "scaling", "shop"]).await);
         Ok(())
     })
     .await;
