@@ -197,8 +197,7 @@ async fn requests_go_where_rules_say_and_clients_come_back() {
 }
 
 fn free() -> String {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
-    free.expect("a free port").port().to_string()
+    berth_tests::harness::port::reserve().expect("a free port").to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]

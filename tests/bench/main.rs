@@ -26,6 +26,7 @@ use berth_tests::harness::{require_docker, require_hosts, require_registry};
 
 #[tokio::main]
 async fn main() {
+    berth_tests::harness::timing::use_defaults();
     let wanted: Vec<String> = std::env::args().skip(1).collect();
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|it| it == name);
     if is_wanted("footprint") {

@@ -1,6 +1,5 @@
 //! The console in a browser: what people ask of a cluster, by keyboard alone, while a controller goes.
 
-use std::net::TcpListener;
 use std::process::Stdio;
 
 use berth_tests::harness::fleet::{Fleet, Member};
@@ -55,7 +54,7 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
     let addresses = (0..3).map(|one| format!("http://{}/console/#login=", fleet.aws_address_of(one)));
     assert!(addresses.into_iter().any(|address| told.starts_with(&address)), "{told}");
 
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = berth_tests::harness::port::reserve().expect("a port");
     let url = format!("http://127.0.0.1:{port}");
     let link = fleet.berth(&["console", "--no-browser", "--url", &url]).await.expect("a link");
     let mut person = Command::new("python3");

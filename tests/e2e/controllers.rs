@@ -92,7 +92,15 @@ async fn controllers_join_and_leave_while_tasks_run() {
     let leaving = fleet.leader().await;
     let id = voters(&fleet).await.unwrap().id_of(fleet.controller_address(leaving));
     let request = RemoveControllerRequest { controller_id: id };
-    fleet.api().admin.remove_controller(request).await.unwrap();
+    // The leader rejects this while it has no recent response from both others, and an election can interrupt it.
+    until("the leader is removed", SOON, async || {
+        match fleet.api().admin.remove_controller(request.clone()).await {
+            // The id is unknown because an interrupted attempt succeeded. The voters are counted below.
+            Err(status) if status.code() == tonic::Code::InvalidArgument => Ok(()),
+            response => Ok(response.map(drop)?),
+        }
+    })
+    .await;
     fleet.kill(Member::Controller(leaving));
     until("two controllers are left, and one of them leads", SOON, async || {
         voters(&fleet).await?.has(2)?;

@@ -11,7 +11,6 @@ use berth_tests::harness::engine::Engine;
 use berth_tests::harness::slot::{Slot, turn};
 use berth_tests::harness::wait::until;
 use berth_tests::harness::{binary, command, require_docker, require_shell_image};
-use tokio::sync::Mutex;
 
 use super::SOON;
 
@@ -19,15 +18,20 @@ use super::SOON;
 const WITHOUT_END: [&str; 4] = ["logs -f ", " -it ", "port-forward", "berth top"];
 const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 
-/// One agent of a host has the network of tasks, and only those of these tests ask for that of this machine.
-static TASK_NETWORK: Mutex<()> = Mutex::const_new(());
+/// Only one agent of a host can have the task network, and only these tests use this machine's. A file lock also excludes
+/// other test runs.
+fn lock_task_network() -> File {
+    let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock")).expect("a lock file");
+    lock.lock().expect("the file can be locked");
+    lock
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_runs_twice_and_leaves_no_trace() {
     if !require_docker() {
         return;
     }
-    let _network = TASK_NETWORK.lock().await;
+    let _network = lock_task_network();
     let _turn = turn().await;
     let slot = Slot::take().unwrap();
     let dir = slot.dir().join("demo");
@@ -67,7 +71,7 @@ async fn run_page(page: &str) {
     if !(require_docker() && require_shell_image()) {
         return;
     }
-    let _network = TASK_NETWORK.lock().await;
+    let _network = lock_task_network();
     let _turn = turn().await;
     let slot = Slot::take().expect("a free slot");
     let reader = Reader::new(&slot);
@@ -159,5 +163,6 @@ fn demo(slot: &Slot, dir: &Path, what: &str) -> String {
     let mut demo = Command::new(root().join("deploy/demo.sh"));
     demo.arg(what).env("BERTH_DEMO_DIR", dir).env("BERTH_DEMO_PORT", slot.port(0).to_string());
     demo.env("BERTH_BIN_DIR", programs.parent().expect("it is in a folder"));
+    demo.envs([berth_tests::harness::timing::ELECTION_TIMEOUT]);
     command::output(&mut demo).expect("the demo works")
 }

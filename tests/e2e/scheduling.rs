@@ -96,7 +96,8 @@ async fn a_drain_ends_at_its_deadline_and_refusals_are_explained() {
     assert_eq!(fleet.containers(0).unwrap(), vec![], "no tasks remain");
     let stopped = fleet.api().describe_tasks(vec![one_off]).await.unwrap();
     assert!(stopped[0].stopped_reason().contains("The deadline to drain"), "{}", stopped[0].stopped_reason());
-    fleet.running("web", 3).await.unwrap();
+    // The deadline does not wait for the replacement.
+    until("the service has three tasks", SOON, async || fleet.running("web", 3).await).await;
     let text = fleet.berth(&["service", "explain", "web"]).await.unwrap();
     assert!(
         text.contains("3 of 3 tasks are running") && text.contains("the container instance is DRAINING"),

@@ -29,6 +29,7 @@ struct Sample {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    berth_tests::harness::timing::use_defaults();
     let minutes = std::env::args().nth(1).and_then(|minutes| minutes.parse().ok()).unwrap_or(10);
     let length = Duration::from_secs(60 * minutes);
     let end = Instant::now() + length;

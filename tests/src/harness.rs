@@ -18,12 +18,14 @@ pub mod http;
 pub mod log_scan;
 pub mod oci;
 pub mod package;
+pub mod port;
 pub mod probe;
 pub mod registry;
 pub mod requirement;
 pub mod seaweed;
 pub mod slot;
 pub mod software;
+pub mod timing;
 pub mod wait;
 pub mod watchdog;
 

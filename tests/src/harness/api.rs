@@ -1,5 +1,7 @@
 //! The gRPC API of one controller, signed with the administrator's key.
 
+mod retry;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -27,10 +29,11 @@ use ecs::task_sets_client::TaskSetsClient;
 use ecs::tasks_client::TasksClient;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-type Signed = InterceptedService<Channel, Bounded>;
+use retry::Retrying;
+
+type Signed = InterceptedService<Retrying, Bounded>;
 
 /// Longer than a controller lets any call take: one that takes longer will never be answered.
 const CALL_DEADLINE: Duration = Duration::from_secs(60);
@@ -94,7 +97,7 @@ impl Api {
     /// The API as served at `address` (`host:port`). Connects when first used, and again when the connection breaks.
     #[must_use]
     pub fn at(address: &str, identity: &AdminIdentity) -> Self {
-        let channel = Connector::tcp(Some(identity.ca_pem.clone())).channel(address);
+        let channel = Retrying(Connector::tcp(Some(identity.ca_pem.clone())).channel(address));
         let key = &identity.admin_key;
         let signer = Bounded(Signer::new(&key.access_key_id, &key.secret_access_key, Clock::system()));
         Self {

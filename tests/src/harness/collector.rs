@@ -54,7 +54,7 @@ impl Collector {
     /// # Errors
     /// When it gets no port.
     pub fn start() -> Result<Self> {
-        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let address = SocketAddr::from(([127, 0, 0, 1], super::port::reserve()?));
         let mut collector = Self { address, kept: Kept::default(), serving: None };
         collector.come_back()?;
         Ok(collector)

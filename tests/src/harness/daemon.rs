@@ -152,6 +152,11 @@ impl Daemon {
         let _ = std::fs::remove_file(&self.ready_file);
         let log = self.open_log()?;
         let mut command = place.command();
+        if self.program.ends_with("berth-controller") {
+            // As its unit of systemd has it.
+            command.env("MALLOC_ARENA_MAX", "2");
+            super::timing::prepare_controller(&mut command);
+        }
         command
             .arg(&self.program)
             .args(&self.arguments)
@@ -160,10 +165,6 @@ impl Daemon {
             .arg(&self.ready_file);
         command.envs(self.variables.iter().cloned());
         command.env("NO_COLOR", "1").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        if self.program.ends_with("berth-controller") {
-            // As its unit of systemd has it.
-            command.env("MALLOC_ARENA_MAX", "2");
-        }
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
         self.pid = match place {
             Place::Here => Some(child.id()),

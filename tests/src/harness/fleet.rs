@@ -39,14 +39,13 @@ pub use named::{Asked, Asking, asked};
 pub use shifted::Pair;
 
 /// Two busy cores may keep a controller silent for a while, and at the end of a test they go one after another.
-const BACKGROUND: [&str; 1] = ["a controller is unreachable"];
+const BACKGROUND: [&str; 2] =
+    ["a controller is unreachable", "cannot reach the leader; disconnecting agents"];
 
 /// Warnings that follow when a process or a host goes away and comes back.
-const DISTURBANCE: [&str; 3] = [
+const DISTURBANCE: [&str; 2] = [
     // A controller without data waits until the others have elected a leader.
     "this controller cannot join the cluster yet",
-    // On a busy machine it may take seconds until another one leads.
-    "cannot reach the leader; disconnecting agents",
     // All that was cancelled while a peer was cut off reaches it at once: when that is too much it begins a new
     // connection.
     "remotely-reset pending-accept streams reached limit",

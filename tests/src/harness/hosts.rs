@@ -315,10 +315,12 @@ impl Host {
 
     fn power_off(&mut self) {
         let Some(mut unshare) = self.unshare.take() else { return };
-        if let Some(init) = child_of(unshare.id()) {
+        let init = child_of(unshare.id());
+        // First, because `unshare` prints an error when it fails to pass on its child's SIGKILL.
+        let _ = unshare.kill();
+        if let Some(init) = init {
             signal(init, "KILL");
         }
-        let _ = unshare.kill();
         let _ = unshare.wait();
     }
 }

@@ -111,10 +111,12 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        if let Ok(init) = self.init() {
+        let init = self.init();
+        // First, because `unshare` prints an error when it fails to pass on its child's SIGKILL.
+        let _ = self.unshare.kill();
+        if let Ok(init) = init {
             signal(init, "KILL");
         }
-        let _ = self.unshare.kill();
         let _ = self.unshare.wait();
     }
 }

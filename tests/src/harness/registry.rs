@@ -1,6 +1,5 @@
 //! An image registry of a test's own, on loopback: engines take it without TLS there.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -49,7 +48,7 @@ impl Registry {
 
     async fn start_and_ask(program: &Path, asks: bool) -> Result<Self> {
         let dir = tempfile::tempdir().context("make a folder for images")?;
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let address = super::client::here(super::port::reserve()?);
         let mut config = format!(
             "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: \"{address}\"}}\n",
             dir.path().join("images").display()

@@ -1,6 +1,6 @@
 //! Services behind a load balancer, and the proxies that bring them requests.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl Fleet {
         let group = self.make_group(name, target_type).await?;
         let request = elb::CreateLoadBalancerRequest { name: Some(name.to_owned()), ..Default::default() };
         let made = api.load_balancers.clone().create_load_balancer(request).await?.into_inner();
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = crate::harness::port::reserve()?;
         let forward = elb::Action {
             r#type: Some("forward".to_owned()),
             target_group_arn: Some(group.clone()),

@@ -17,7 +17,7 @@ use crate::harness::wait::try_until;
 use crate::harness::watchdog::LIMIT;
 use crate::harness::{binary, command, control_groups};
 
-const REGISTER_DEADLINE: Duration = Duration::from_secs(30);
+const REGISTER_DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER_PORT: u16 = 7400;
 /// In a flag of a controller it stands for the first three numbers of the addresses that hosts have.
 pub const NETWORK: &str = "NETWORK";

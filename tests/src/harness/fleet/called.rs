@@ -1,6 +1,6 @@
 //! Services that are called over gRPC, through a load balancer with a certificate.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -60,7 +60,7 @@ impl Fleet {
         let request =
             elb::DescribeLoadBalancersRequest { names: vec![balancer.to_owned()], ..Default::default() };
         let found = api.load_balancers.clone().describe_load_balancers(request).await?.into_inner();
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = crate::harness::port::reserve()?;
         let forward = elb::Action {
             r#type: Some("forward".to_owned()),
             target_group_arn: Some(group.clone()),

@@ -8,7 +8,7 @@ use super::{Fleet, Member, TERMINATE_DEADLINE};
 use crate::harness::hosts::Hosts;
 use crate::harness::wait::until;
 
-const LEADER_DEADLINE: Duration = Duration::from_secs(20);
+const LEADER_DEADLINE: Duration = Duration::from_secs(60);
 
 // === impl Fleet ===
 

@@ -282,7 +282,15 @@ impl Fleet {
             desired_count: Some(count),
             ..Default::default()
         };
-        self.api().services.update_service(request).await.context("UpdateService").map(drop)
+        match self.api().services.update_service(request.clone()).await {
+            // An election left the outcome unknown. Setting the same count twice is safe.
+            Err(status) if status.code() == tonic::Code::DeadlineExceeded => {
+                self.api().services.update_service(request).await
+            }
+            response => response,
+        }
+        .context("UpdateService")
+        .map(drop)
     }
 
     /// Deploys the newest revision of the service's family.

@@ -1,7 +1,5 @@
 //! Services whose deployments move traffic between two target groups.
 
-use std::net::TcpListener;
-
 use anyhow::{Context as _, Result};
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2 as elb;
@@ -38,7 +36,7 @@ impl Fleet {
             elb::DescribeListenersRequest { load_balancer_arn: balancer.clone(), ..Default::default() };
         let found = api.listeners.clone().describe_listeners(of_balancer).await?.into_inner();
         let production = found.listeners.first().context("it has one")?.listener_arn.clone();
-        let test_port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let test_port = crate::harness::port::reserve()?;
         let forward = elb::Action {
             r#type: Some("forward".to_owned()),
             target_group_arn: Some(group.clone()),

@@ -1,0 +1,47 @@
+//! Ports for servers that start later, or that stop and start again.
+//!
+//! A port from `bind(0)` is not reserved once it is closed: any outgoing connection or published container port can take it.
+
+use std::fs::File;
+use std::net::Ipv4Addr;
+use std::ops::Range;
+
+use anyhow::{Context as _, Result, bail};
+use parking_lot::Mutex;
+use tokio::net::TcpSocket;
+
+/// Above the ports of slots, and below the kernel's ephemeral range.
+const PORTS: Range<u16> = 24_000..32_000;
+
+/// The kernel releases these locks when the process ends.
+static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
+
+/// A free port that no other test on this machine gets while this process runs.
+///
+/// # Errors
+/// When the lock files cannot be created, or all ports are taken.
+pub fn reserve() -> Result<u16> {
+    let folder = std::env::temp_dir().join("berth-e2e/ports");
+    std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    for port in PORTS {
+        let path = folder.join(port.to_string());
+        let lock = File::create(&path).with_context(|| format!("create {}", path.display()))?;
+        // Without SO_REUSEADDR, like some of the servers: an earlier run's connections in TIME_WAIT would block those.
+        if lock.try_lock().is_ok() && TcpSocket::new_v4()?.bind((Ipv4Addr::UNSPECIFIED, port).into()).is_ok()
+        {
+            LOCKS.lock().push(lock);
+            return Ok(port);
+        }
+    }
+    bail!("all ports in {PORTS:?} are taken")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unused_port_is_not_reserved_twice() {
+        assert_ne!(reserve().unwrap(), reserve().unwrap());
+    }
+}
