@@ -35,6 +35,8 @@ pub enum Kind {
     Trust,
     /// A resource, such as a secret.
     Resource,
+    /// A repository of images. Its statements may omit the resource.
+    Repository,
 }
 
 /// A policy as it was given, and its parsed form. Clones share both.
@@ -66,7 +68,7 @@ struct Parsed {
     text: Box<str>,
     statements: Result<Vec<Statement>, ParseError>,
     /// Why the statements cannot be used as each [`Kind`]. Stored text does not say which kind it is.
-    misuse: [Option<ParseError>; 3],
+    misuse: [Option<ParseError>; 4],
 }
 
 // === impl Document ===
@@ -82,7 +84,7 @@ impl Document {
     /// A document that is already stored, possibly by a version that checked less.
     pub fn stored(text: &str) -> Self {
         let statements = parse::statements(text).map_err(|mistake| mistake.locate(text));
-        let misuse = [Kind::Identity, Kind::Trust, Kind::Resource].map(|kind| {
+        let misuse = [Kind::Identity, Kind::Trust, Kind::Resource, Kind::Repository].map(|kind| {
             let mistake = statements.iter().flatten().find_map(|statement| statement.misuse(kind));
             mistake.map(|mistake| mistake.locate(text))
         });

@@ -124,7 +124,7 @@ pub fn set_policy(
     if request.policy_text().len() > POLICY_BYTES {
         return Err(ApiError::invalid(format!("A repository policy can have at most {POLICY_BYTES} bytes.")));
     }
-    let policy = Document::parse(request.policy_text(), Kind::Resource)
+    let policy = Document::parse(request.policy_text(), Kind::Repository)
         .map_err(|error| ApiError::invalid(format!("Invalid repository policy provided: {error}")))?;
     let response = pb::SetRepositoryPolicyResponse {
         registry_id: registry_id(region),

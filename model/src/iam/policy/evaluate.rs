@@ -116,7 +116,8 @@ fn decide<'a>(query: &Query<'_>, policies: &Policies<'a>) -> Result<Match<'a>, D
 fn scan<'a>(query: &Query<'_>, layer: Layer, policies: &[Attached<'a>]) -> Result<Allow<'a>, Decision<'a>> {
     let kind = match layer {
         Layer::Identity | Layer::Boundary | Layer::Session => Kind::Identity,
-        Layer::Resource => Kind::Resource,
+        // The laxer of the two kinds. Each policy was checked for its own kind when it was stored.
+        Layer::Resource => Kind::Repository,
         Layer::Trust => Kind::Trust,
     };
     let mut best: Allow<'a> = None;

@@ -79,7 +79,9 @@ impl Statement {
             (Kind::Identity, Some(principals), _) => {
                 (principals.at, "An identity-based policy must not specify a principal.")
             }
-            (Kind::Trust | Kind::Resource, None, _) => (self.span.start, "Missing required field Principal."),
+            (Kind::Trust | Kind::Resource | Kind::Repository, None, _) => {
+                (self.span.start, "Missing required field Principal.")
+            }
             (Kind::Trust, Some(principals), _) if principals.is_negated => {
                 (principals.at, "A trust policy must not have NotPrincipal.")
             }
