@@ -49,7 +49,7 @@ pub fn register(
         return Err(ApiError::client("Family contains invalid characters."));
     }
     let tags = tag::parse(&request.tags)?;
-    let (definition, mut facts) = normalize(draft(request))?;
+    let (definition, mut facts) = normalize(draft(request), view)?;
     facts.volumes = crate::volume::validate::definition::claims(&definition)?;
     if !facts.volumes.is_empty() {
         facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
@@ -234,7 +234,10 @@ fn given(text: Option<&String>) -> Option<String> {
 }
 
 /// Refuses what ECS refuses, fills in what ECS fills in and computes the facts.
-fn normalize(mut definition: pb::TaskDefinition) -> Result<(pb::TaskDefinition, Facts), ApiError> {
+fn normalize(
+    mut definition: pb::TaskDefinition,
+    view: &State,
+) -> Result<(pb::TaskDefinition, Facts), ApiError> {
     let length = definition.encoded_len();
     if length > DEFINITION_BYTES {
         let message = format!("Actual length: '{length}'. Max allowed length is '{DEFINITION_BYTES}' bytes.");
@@ -254,11 +257,11 @@ fn normalize(mut definition: pb::TaskDefinition) -> Result<(pb::TaskDefinition, 
     log::check(&definition)?;
     docker::check(&definition)?;
     if definition.requires_compatibilities().any(|one| one == pb::Compatibility::Fargate) {
-        fargate::check(&definition)?;
+        fargate::check(&definition, view)?;
     }
     let facts = facts::compute(&definition, cpu_units, memory_mib);
     definition.requires_attributes = facts.required_attributes.iter().map(|name| attribute(name)).collect();
-    definition.compatibilities = facts::compatibilities(&definition);
+    definition.compatibilities = facts::compatibilities(&definition, view);
     Ok((definition, facts))
 }
 

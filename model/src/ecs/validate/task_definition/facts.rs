@@ -95,14 +95,14 @@ fn static_ports(
 }
 
 /// Launch types that could run this, in the order in which ECS lists them.
-pub(super) fn compatibilities(definition: &pb::TaskDefinition) -> Vec<i32> {
+pub(super) fn compatibilities(definition: &pb::TaskDefinition, view: &crate::state::State) -> Vec<i32> {
     let mode = definition.network_mode();
     let own_network = mode == pb::NetworkMode::Awsvpc;
     let uses_efs = definition.volumes.iter().any(|volume| volume.efs_volume_configuration.is_some());
     let rows = [
         (pb::Compatibility::External, !own_network && !uses_efs),
         (pb::Compatibility::Ec2, true),
-        (pb::Compatibility::Fargate, fargate::check(definition).is_ok()),
+        (pb::Compatibility::Fargate, fargate::check(definition, view).is_ok()),
         (pb::Compatibility::ManagedInstances, own_network || mode == pb::NetworkMode::Host),
     ];
     rows.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| name.into()).collect()

@@ -6,16 +6,21 @@ use berth_proto::ecs::v1 as pb;
 use super::facts::is_ecr_image;
 use super::{invalid_setting, size};
 use crate::core::error::ApiError;
+use crate::ecr;
+use crate::state::State;
 
 /// Refuses a definition that could not run on Fargate, with what ECS says about it.
-pub(super) fn check(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
+pub(super) fn check(definition: &pb::TaskDefinition, view: &State) -> Result<(), ApiError> {
     if definition.network_mode() != pb::NetworkMode::Awsvpc {
         return Err(ApiError::client("Fargate only supports network mode ‘awsvpc’."));
     }
     check_size(definition)?;
     check_task(definition)?;
     definition.volumes.iter().try_for_each(check_volume)?;
-    definition.container_definitions.iter().try_for_each(|container| check_container(definition, container))
+    definition
+        .container_definitions
+        .iter()
+        .try_for_each(|container| check_container(definition, container, view))
 }
 
 fn check_size(definition: &pb::TaskDefinition) -> Result<(), ApiError> {
@@ -62,6 +67,7 @@ fn check_volume(volume: &pb::Volume) -> Result<(), ApiError> {
 fn check_container(
     definition: &pb::TaskDefinition,
     container: &pb::ContainerDefinition,
+    view: &State,
 ) -> Result<(), ApiError> {
     let name = container.name();
     if container.docker_options.is_some() {
@@ -89,7 +95,12 @@ fn check_container(
         check_parameters(parameters)?;
     }
     check_log(definition, container)?;
-    if is_ecr_image(container.image()) && definition.execution_role_arn().is_empty() {
+    // Hosts pull from the built-in registry with their own credentials.
+    let image = container.image();
+    if is_ecr_image(image)
+        && ecr::view::resolve(image, view).is_none()
+        && definition.execution_role_arn().is_empty()
+    {
         return Err(needs_role("ECR images"));
     }
     Ok(())
