@@ -172,9 +172,10 @@ async fn unused_images_are_removed_after_a_restart(fleet: &mut Fleet) {
     until("every task is told to stop", SOON, async || {
         fleet.scale("huge", 0).await?;
         fleet.scale("web", 0).await?;
-        for task in fleet.api().tasks(None).await? {
+        let mut api = Box::new(fleet.api());
+        for task in api.tasks(None).await? {
             let stop = ecs::StopTaskRequest { task: task.task_arn, ..Default::default() };
-            fleet.api().tasks.stop_task(stop).await?;
+            api.tasks.stop_task(stop).await?;
         }
         Ok(())
     })

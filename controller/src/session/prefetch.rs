@@ -64,8 +64,14 @@ pub(super) fn tell(view: &State, service: &ServiceKey, registry: &Registry) {
     let Some(found) = view.service(service).and_then(|service| prefetch(view, service)) else { return };
     let (builtin_images, images) = found.images.into_iter().partition(|image| resolve(image, view).is_some());
     let wanted = pb::Prefetch { images, builtin_images, service: service.name.to_string() };
-    for entry in found.instances.iter().filter_map(|instance| registry.get(*instance)) {
-        let message = pb::controller_message::Message::Prefetch(wanted.clone());
+    for id in found.instances {
+        let Some(entry) = registry.get(id) else { continue };
+        let mut wanted = wanted.clone();
+        // A Fargate host of another cluster may read a repository only once it has the task.
+        if view.instance(id).is_none_or(|instance| instance.cluster != service.cluster) {
+            wanted.builtin_images.clear();
+        }
+        let message = pb::controller_message::Message::Prefetch(wanted);
         // An agent that does not read has more urgent things to hear.
         let _ = entry.outbound.try_send(pb::ControllerMessage { message: Some(message) });
     }

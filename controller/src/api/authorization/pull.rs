@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use berth_model::access::role_name;
 use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::ClusterName;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::iam::policy::{Attached, Context, Document, Policies};
@@ -32,6 +33,8 @@ static HOST_POLICY: LazyLock<Document> = LazyLock::new(|| {
 pub(crate) struct Puller<'a> {
     /// The execution role, as a name or an ARN.
     pub(crate) role: Option<&'a str>,
+    /// The workload's cluster. On Fargate it may differ from the instance's.
+    pub(crate) cluster: &'a ClusterName,
     /// The name of the role's session: a task's ID, or `prefetch`.
     pub(crate) session: &'a str,
     pub(crate) instance: &'a ContainerInstance,
@@ -54,7 +57,7 @@ impl Puller<'_> {
         let mut identity = match role {
             Some(role) => {
                 let mut identity = Identity::of_role(role, self.session, self.deployment);
-                let task = format_args!("task/{}/{}", self.instance.cluster, self.session);
+                let task = format_args!("task/{}/{}", self.cluster, self.session);
                 identity.require_trust(role, &resources::arn("ecs", task, self.home));
                 identity
             }

@@ -5,7 +5,7 @@
 
 use berth_model::core::digest::Digest;
 use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::id::{ServiceKey, ServiceName};
+use berth_model::core::id::{ClusterName, ServiceKey, ServiceName};
 use berth_model::ecr::view::resolve;
 use berth_model::ecr::{Local, Reference};
 use berth_model::ecs::container_instance::ContainerInstance;
@@ -105,28 +105,29 @@ impl Handlers {
             let instance = image_use.container_instance_id.parse().ok().and_then(|id| home.instance(id));
             let instance =
                 instance.ok_or_else(|| not_found("The container instance is not registered.".into()))?;
-            let (workload, session) = workload(image_use, instance, &image.repository, &home)?;
+            let (workload, cluster, session) = workload(image_use, instance, &image.repository, &home)?;
             let role = workload.execution_role();
-            let puller = Puller { role, session, instance, home: &home, deployment: &deployment };
+            let puller = Puller { role, cluster, session, instance, home: &home, deployment: &deployment };
             puller.check(&image.repository, now, record).map(|()| image)
         };
         Ok((Chosen(region.cloned()), authorize().map_err(Error::from)?))
     }
 }
 
-/// The workload that the request names, if it refers to the repository, and the session name for its role.
+/// The workload that the request names, if it refers to the repository, with its cluster and the session name for its role.
 fn workload<'a>(
     image_use: &'a pb::ImageUse,
-    instance: &ContainerInstance,
+    instance: &'a ContainerInstance,
     repository: &str,
     home: &'a View,
-) -> Result<(Workload<'a>, &'a str), ApiError> {
-    let (candidates, session) = match &image_use.workload {
+) -> Result<(Workload<'a>, &'a ClusterName, &'a str), ApiError> {
+    let (candidates, cluster, session) = match &image_use.workload {
         // Tasks share a download, which continues if the one that began it is stopped.
         Some(pb::image_use::Workload::TaskId(id)) => {
             let (task, definition) = validate::find_even_stopped(&image_use.container_instance_id, id, home)?;
             (
                 vec![Workload { definition: &definition.definition, overrides: task.overrides.as_deref() }],
+                &task.cluster,
                 id.as_str(),
             )
         }
@@ -135,7 +136,11 @@ fn workload<'a>(
             let deployments = home.service(&key).into_iter().flat_map(|service| &service.deployments);
             let definitions =
                 deployments.filter_map(|deployment| home.task_definition(&deployment.task_definition));
-            (definitions.map(|definition| Workload::of(&definition.definition)).collect(), PREFETCH)
+            (
+                definitions.map(|definition| Workload::of(&definition.definition)).collect(),
+                &instance.cluster,
+                PREFETCH,
+            )
         }
         None => return Err(ApiError::invalid("The task or service is missing.")),
     };
@@ -148,7 +153,7 @@ fn workload<'a>(
         let text = format!("The task or service does not use the repository {repository}.");
         ApiError::new(Exception::AccessDenied, text)
     })?;
-    Ok((workload, session))
+    Ok((workload, cluster, session))
 }
 
 fn parse(digest: &str) -> Result<Digest, Error> {
