@@ -19,7 +19,8 @@ NOT_DENIED = {
     "AssumeRoleWithWebIdentity": "the token in the request is the credential",
     "JoinHost": "the join token in the request is the credential",
 }
-BERTH_ONLY = {"admin", "agent", "audit", "blob", "host", "peer", "scheduler", "traffic", "volume"}
+# S3's REST protocol is translated into the calls of its package, and has its own test.
+BERTH_ONLY = {"admin", "agent", "audit", "blob", "host", "peer", "s3", "scheduler", "traffic", "volume"}
 BOTOCORE = {"autoscaling": "application-autoscaling", "discovery": "servicediscovery", "elb": "elbv2"}
 
 nobody = user("nobody")

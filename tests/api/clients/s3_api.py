@@ -39,7 +39,7 @@ def raw(method, path, body=b"", headers=None, host=ENDPOINT.netloc, sent=None):
 
 
 refused("NoSuchBucket", s3.put_object, **B, Key="a", Body=b"x")
-s3.create_bucket(**B)
+s3.create_bucket(**B, CreateBucketConfiguration={"Tags": [{"Key": "team", "Value": "db"}]})
 assert s3.head_bucket(**B)["BucketRegion"] == "us-east-1"
 assert s3.get_bucket_location(**B)["LocationConstraint"] is None
 assert [bucket["Name"] for bucket in s3.list_buckets(Prefix="ap")["Buckets"]] == ["api"]
@@ -111,6 +111,8 @@ for operation in ["list_objects", "list_objects_v2", "list_object_versions"]:
     assert listed == ["a", "copy", "lock", "parts", "v2/"], (operation, listed)
 
 # Settings are read back as they were given.
+assert s3.get_bucket_tagging(**B)["TagSet"] == [{"Key": "team", "Value": "db"}]
+s3.delete_bucket_tagging(**B)
 refused("NoSuchTagSet", s3.get_bucket_tagging, **B)
 s3.put_bucket_tagging(**B, Tagging={"TagSet": [{"Key": "team", "Value": "web"}]})
 assert s3.get_bucket_tagging(**B)["TagSet"] == [{"Key": "team", "Value": "web"}]
@@ -129,6 +131,8 @@ refused("NotImplemented", s3.create_bucket, Bucket="locked", ObjectLockEnabledFo
 refused("NotImplemented", s3.put_bucket_logging, **B, BucketLoggingStatus={})
 for promise in [{"ServerSideEncryption": "aws:kms"}, {"ACL": "public-read"}, {"ObjectLockLegalHoldStatus": "ON"}, {"StorageClass": "GLACIER"}]:
     refused("NotImplemented", s3.put_object, **B, Key="a", Body=b"x", **promise)
+status, body = raw("GET", "/v20180820/tags/api", headers={"x-amz-account-id": "000000000000"})
+assert status == 405 and b"MethodNotAllowed" in body, "Terraform falls back from S3 Control on this code"
 refused("MetadataTooLarge", s3.put_object, **B, Key="a", Metadata={"a": "x" * 2048})
 refused("AccessDenied", s3.get_object, **B, Key="a", ExpectedBucketOwner="111111111111")
 

@@ -26,6 +26,7 @@ struct Inner {
     body: Body,
     held: Option<SemaphorePermit<'static>>,
     idle: Option<Pin<Box<Sleep>>>,
+    copy: Option<Vec<u8>>,
     was_read: bool,
     found_no_room: bool,
 }
@@ -40,6 +41,15 @@ impl Metered {
     /// Notes that the bytes so far were passed on.
     pub(super) fn release(&self) {
         self.0.lock().held = None;
+    }
+
+    /// Starts to copy the body, which must be one that s3s limits.
+    pub(super) fn record(&self) {
+        self.0.lock().copy = Some(Vec::new());
+    }
+
+    pub(super) fn recorded(&self) -> Vec<u8> {
+        self.0.lock().copy.take().unwrap_or_default()
     }
 
     pub(super) fn was_read(&self) -> bool {
@@ -92,6 +102,9 @@ impl Inner {
         match &mut self.held {
             Some(held) => held.merge(more),
             None => self.held = Some(more),
+        }
+        if let (Some(copy), Some(data)) = (&mut self.copy, frame.data_ref()) {
+            copy.extend_from_slice(data);
         }
         Ok(frame)
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use berth_proto::s3::v1 as pb;
+use s3s::xml::Deserializer;
 use s3s::{S3Result, dto};
 
 use super::{Exchange, convert, error};
@@ -58,7 +59,7 @@ pub(super) async fn create_bucket(
             .location_constraint
             .map(|it| it.as_str().to_owned())
             .unwrap_or_default(),
-        tags: BTreeMap::new(),
+        tags: initial_tags(&exchange.body.recorded())?,
         object_ownership: exchange.text("x-amz-object-ownership"),
     };
     exchange.change::<_, ()>("Buckets/CreateBucket", &request).await?;
@@ -141,4 +142,22 @@ pub(super) async fn put_bucket_acl(
     }
     let settings = pb::BucketSettings { acl: exchange.text("x-amz-acl"), ..Default::default() };
     exchange.configure("PutBucketAcl", input.bucket, settings).await
+}
+
+/// The tags in the body of CreateBucket. s3s does not know this element and skips it.
+fn initial_tags(body: &[u8]) -> S3Result<BTreeMap<String, String>> {
+    if body.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let mut tag_set = Vec::new();
+    let read = Deserializer::new(body).named_element("CreateBucketConfiguration", |xml| {
+        xml.for_each_element(|xml, name| match name {
+            b"Tags" => xml.list_content::<dto::Tag>("Tag").map(|tags| tag_set.extend(tags)),
+            _ => xml.content::<String>().map(drop),
+        })
+    });
+    read.map_err(|_| {
+        error::new("MalformedXML", "A bucket's configuration can have a location constraint and tags.")
+    })?;
+    convert::tags(dto::Tagging { tag_set })
 }

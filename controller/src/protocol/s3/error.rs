@@ -74,9 +74,9 @@ pub(super) fn response(error: S3Error) -> Response {
     }
 }
 
-/// S3 Control has S3's signing name and another error format. Terraform tries it for tags and then uses S3's own calls.
+/// S3 Control has S3's signing name and another error format. Terraform tries it for tags, and uses S3's own calls after this code.
 pub(super) fn control_api() -> Response {
-    let body = "<ErrorResponse><Error><Code>NotImplemented</Code>\
+    let body = "<ErrorResponse><Error><Code>MethodNotAllowed</Code>\
                 <Message>S3 Control is not supported.</Message></Error></ErrorResponse>";
-    (StatusCode::NOT_IMPLEMENTED, [(header::CONTENT_TYPE, "application/xml")], body).into_response()
+    (StatusCode::METHOD_NOT_ALLOWED, [(header::CONTENT_TYPE, "application/xml")], body).into_response()
 }

@@ -50,6 +50,9 @@ impl S3Access for Service {
         if self.0.is_legacy && !LEGACY.contains(&operation) {
             return Err(error::denied(format!("{operation} requires Signature Version 4.")));
         }
+        if operation == "CreateBucket" {
+            self.0.body.record();
+        }
         check_query(operation, context.uri().query().unwrap_or_default())?;
         self.0.headers.keys().try_for_each(|name| self.0.check_header(name.as_str()))
     }
