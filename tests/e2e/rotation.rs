@@ -130,6 +130,11 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
     let session: Vec<&str> = session.split_whitespace().collect();
     let (old, backup) = (identity(&fleet), fleet.scratch("backup").display().to_string());
     fleet.berth(&["backup", "save", &backup]).await.unwrap();
+    // A rotation cannot finish until the object's data key is re-sealed.
+    let (user, file) = ([&*key.access_key_id, &*key.secret_access_key], fleet.scratch("object"));
+    std::fs::write(&file, "four").unwrap();
+    aws(&clients, &fleet, &user, "s3 mb s3://files").unwrap();
+    aws(&clients, &fleet, &user, &format!("s3 cp {} s3://files/a", file.display())).unwrap();
 
     prepare_and_start(&mut fleet, &["all"]).await;
     assert!(fleet.berth(&["rotate", "cancel"]).await.is_err());
@@ -151,6 +156,11 @@ async fn old_keys_stay_locked_out_after_two_rotations_and_a_restore() {
 
     prepare_and_start(&mut fleet, &["ca", "sealing-key"]).await;
     finish(&mut fleet).await;
+    until("the object is readable", SOON, async || {
+        ensure!(aws(&clients, &fleet, &user, "s3 cp s3://files/a -")?.trim() == "four");
+        Ok(())
+    })
+    .await;
     let stored = fleet.data_dir(Member::Agent(0)).join("agent-credential.json");
     until("the agent trusts only the newest CA", SOON, async || {
         let stored: serde_json::Value = serde_json::from_slice(&std::fs::read(&stored)?)?;
