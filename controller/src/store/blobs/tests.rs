@@ -139,6 +139,16 @@ async fn a_failed_upload_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cancelled_put_leaves_nothing_behind() {
+    let fixture = Fixture::new(None, false);
+    let put = fixture.blobs.put(body(&content(2 << 20)).chain(stream::pending()).boxed(), None);
+    assert!(tokio::time::timeout(Duration::from_secs(1), put).await.is_err());
+    // The paused clock does not advance while a blocking job runs.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!((fixture.staged(), fixture.blobs.0.metrics.upload_bytes.get()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn uploads_are_bounded_and_a_stalled_or_idle_one_ends() {
     let blobs = Blobs::temporary();
     let id = blobs.begin("owner").await.unwrap();
