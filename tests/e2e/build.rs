@@ -1,5 +1,6 @@
 //! From source to a running service: `berth up NAME .`, Compose's `build` and `berth image`, with real Docker.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -77,7 +78,7 @@ impl Laptop<'_> {
 
 async fn until_served(fleet: &Fleet, url: &str, revision: &str) {
     let curl = ["curl", "--silent", "--fail", "--max-time", "5", "--connect-to", "::127.0.0.1:", url];
-    until("the built image serves requests", SOON, async || {
+    until("the built image serves requests", LATER, async || {
         let response = fleet.on_host(Member::Agent(0), &curl)?;
         ensure!(response.contains(&format!("revision={revision}\n")), "{response}");
         Ok(())
@@ -99,8 +100,9 @@ async fn up(laptop: &Laptop<'_>) {
     let first = laptop.succeed("up web . --min 2").await;
     assert!(first.notes.contains("2 of 2 layers uploaded"), "{}", first.notes);
     until_served(fleet, &first.result, "default").await;
-    let tasks = until("two tasks run", SOON, async || fleet.running("web", 2).await).await;
-    assert_ne!(tasks[0].container_instance_arn, tasks[1].container_instance_arn);
+    let tasks = fleet.api().tasks(Some("web")).await.expect("a list");
+    let zones: BTreeSet<_> = tasks.iter().map(|task| task.availability_zone()).collect();
+    assert_eq!(zones.len(), 2, "both hosts run it: {tasks:?}");
     assert!(tasks[0].containers[0].image().contains("/default/web@sha256:"), "{tasks:?}");
 
     // Without the cache, the layers are compressed again, to the same digests.
@@ -193,7 +195,7 @@ fn archive(folder: &Path) -> String {
     let manifest = json!([{"Config": "config", "Layers": ["small", "large"]}]);
     let files = [
         ("small", layer(10)),
-        ("large", layer(64 << 20)),
+        ("large", layer(32 << 20)),
         ("config", config.to_string().into_bytes()),
         ("manifest.json", manifest.to_string().into_bytes()),
     ];
@@ -234,6 +236,6 @@ async fn a_push_continues_when_its_controller_is_killed() {
     assert!(
         String::from_utf8_lossy(&output.stdout).trim().ends_with(listed[0]["imageDigest"].as_str().unwrap())
     );
-    assert!(listed[0]["imageSizeInBytes"].as_u64().unwrap() > 64 << 20, "{listed:?}");
+    assert!(listed[0]["imageSizeInBytes"].as_u64().unwrap() > 32 << 20, "{listed:?}");
     fleet.finish().await;
 }

@@ -126,7 +126,7 @@ async fn images(session: &Session, repository: &str) -> Result<Vec<ecr::ImageDet
 
 /// What `berth image delete` accepts for an image.
 fn names(image: &ecr::ImageDetail) -> Vec<String> {
-    if image.image_tags.is_empty() {
+    if image.image_tags.is_empty() && !image.is_in_index() {
         return vec![format!("{}@{}", image.repository_name(), image.image_digest())];
     }
     image.image_tags.iter().map(|tag| format!("{}:{tag}", image.repository_name())).collect()

@@ -82,7 +82,7 @@ fn remedy(code: Code, reason: &str, message: &str) -> Option<&'static str> {
         ),
         Code::Unavailable => Some("is a quorum of controllers running? Check with `berth controller list`"),
         Code::DeadlineExceeded => Some("the request may have taken effect: check before you retry it"),
-        Code::Unimplemented if reason.is_empty() => {
+        _ if reason == "UnknownOperationException" || (code == Code::Unimplemented && reason.is_empty()) => {
             Some("the controller does not support this operation: is it older than this `berth`?")
         }
         _ => None,
