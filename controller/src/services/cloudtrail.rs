@@ -87,8 +87,11 @@ mod tests {
     #[test]
     fn every_aws_service_has_its_event_source() {
         for service in crate::services::ALL {
-            let expected = service.aws.as_ref().map(|aws| format!("{}.amazonaws.com", aws.signing_name));
             let package = service.package.split('.').nth(1).unwrap();
+            // S3 has a protocol of its own, so its definition has no AWS names.
+            let own = (package == "s3").then_some(package);
+            let name = service.aws.as_ref().map(|aws| aws.signing_name).or(own);
+            let expected = name.map(|name| format!("{name}.amazonaws.com"));
             assert_eq!(event_source(package), expected.as_deref().unwrap_or("berth"));
         }
     }

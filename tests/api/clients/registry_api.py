@@ -186,7 +186,7 @@ def access():
     reader("DELETE", "/v2/secret/manifests/v1").expect(403, "DENIED")
     password = base64.b64decode(reader.authorization.split()[1]).decode().split(":")[1]
     thief = client("sts", aws_access_key_id=session.id, aws_secret_access_key=session.secret, aws_session_token=password)
-    refused("UnrecognizedClientException", thief.get_caller_identity)
+    refused("InvalidClientTokenId", thief.get_caller_identity)
     Registry("AWS", session.token)("GET", "/v2/").expect(401, "UNAUTHORIZED")
     iam.delete_access_key(UserName="ci", AccessKeyId=caller.id)
     limited("GET", "/v2/other/manifests/v1").expect(401, "UNAUTHORIZED")

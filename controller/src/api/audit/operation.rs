@@ -60,7 +60,6 @@ const EXCEPTIONS: &[(&str, &str, Kind)] = &[
     ("discovery", "DiscoverInstances", Kind::Read),
     ("discovery", "DiscoverInstancesRevision", Kind::Read),
     ("ecr", "BatchCheckLayerAvailability", Kind::Read),
-    ("ecr", "GetDownloadUrlForLayer", Kind::Read),
     ("ecr", "InitiateLayerUpload", Kind::Read),
     ("ecr", "UploadLayerPart", Kind::Routine),
     ("ecr", "ValidatePullThroughCacheRule", Kind::Read),

@@ -76,7 +76,7 @@ impl Group for Ecs {
             | Change::AccessKey(_)
             | Change::SecurityGroup(_)
             | Change::Alarm(_)
-                | Change::Repository(_)
+            | Change::Repository(_)
             | Change::History => {}
         }
     }

@@ -59,6 +59,7 @@ impl Maker {
     fn value(&mut self, kind: &Kind, depth: usize) -> Value {
         match kind {
             Kind::Bool => Value::Bool(self.rng.random()),
+            Kind::Bytes => Value::Bytes(self.rng.random::<[u8; 5]>().to_vec().into()),
             Kind::Int32 => Value::I32(self.rng.random()),
             Kind::Int64 => Value::I64(self.rng.random()),
             // Halves have one exact decimal form.
