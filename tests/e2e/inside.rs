@@ -1,4 +1,6 @@
 //! What a container finds out from inside: metadata, stats, credentials, protection of its task.
+//!
+//! A test that calls the task endpoint has a host of its own, because the agents of one host compete for its port.
 
 use anyhow::{Context as _, ensure};
 use berth_process::clock::Clock;
@@ -13,8 +15,8 @@ use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::api::id_of;
 use berth_tests::harness::fleet::{Fleet, Member, ServiceSpec};
 use berth_tests::harness::http::ask;
-use berth_tests::harness::require_docker;
 use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_docker, require_hosts};
 use serde_json::Value;
 use tonic::Code;
 
@@ -36,10 +38,10 @@ async fn metadata(fleet: &Fleet, task: &ecs::Task, path: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_learns_who_it_is_and_what_it_uses() {
-    if !require_docker() {
+    if !require_hosts() {
         return;
     }
-    let mut fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    let mut fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     deploy(&fleet, "web", 1).await;
     let task = task_of(&fleet, "web").await;
     let container = metadata(&fleet, &task, "").await;
@@ -139,10 +141,10 @@ async fn what_a_task_uses_is_known_for_as_long_as_its_host_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_protects_its_task_from_scale_in() {
-    if !require_docker() {
+    if !require_hosts() {
         return;
     }
-    let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     deploy(&fleet, "web", 2).await;
     let tasks = fleet.running("web", 2).await.unwrap();
     let path = "/task-protection/v1/state";
@@ -167,10 +169,10 @@ async fn a_container_protects_its_task_from_scale_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_with_a_role_gets_credentials_that_end() {
-    if !require_docker() {
+    if !require_hosts() {
         return;
     }
-    let fleet = Fleet::builder().controllers(1).agents(1).start().await;
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
     fleet.register_with_role("web", "web-role").await.unwrap();
     fleet.create_service(&ServiceSpec::new("web", 1)).await.unwrap();
     until("the task runs", SOON, async || fleet.running("web", 1).await.map(drop)).await;
