@@ -14,8 +14,9 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 
 use crate::clients::Clients;
 
-/// Packages of the schema that are not AWS services.
-const OWN: [&str; 9] = ["admin", "agent", "audit", "blob", "host", "peer", "scheduler", "traffic", "volume"];
+/// Packages of the schema that do not follow an AWS model. S3's requests are translated by `protocol::s3`.
+const OWN: [&str; 10] =
+    ["admin", "agent", "audit", "blob", "host", "peer", "s3", "scheduler", "traffic", "volume"];
 
 /// The AWS operations of the schema, as `PACKAGE.OPERATION`, and their requests.
 fn served() -> Vec<(String, MessageDescriptor)> {

@@ -78,7 +78,9 @@ impl Policy {
         if text.len() > LIFECYCLE_BYTES {
             return Err(invalid(format!("it is larger than {LIFECYCLE_BYTES} bytes")));
         }
-        let mut policy: Self = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
+        // Windows tools save files with a byte order mark.
+        let json = text.trim_start_matches('\u{feff}');
+        let mut policy: Self = serde_json::from_str(json).map_err(|error| invalid(error.to_string()))?;
         if !(1..=LIFECYCLE_RULES).contains(&policy.rules.len()) {
             return Err(invalid(format!("it must have 1 to {LIFECYCLE_RULES} rules")));
         }
@@ -213,6 +215,8 @@ mod tests {
             let message = parse(&selections).unwrap_err().message;
             assert!(message.contains(reason), "{message}");
         }
+        let rule = json!({"rulePriority": 1, "selection": keep("any"), "action": {"type": "expire"}});
+        Policy::parse(&format!("\u{feff}{}\r\n", json!({"rules": [rule]}))).unwrap();
         parse(&[with("storageClass", json!("standard"))]).unwrap();
     }
 

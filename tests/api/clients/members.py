@@ -23,6 +23,7 @@ UNREAD = {
     "cloudwatch LabelOptions": "Its time zone is for dynamic labels, which are not expanded.",
     "cloudwatch StrictEntityValidation": "It applies to EntityMetricData, which is rejected.",
     "discovery UpdaterRequestId": "The update is idempotent without it.",
+    "ecr acceptedMediaTypes": "Manifests are never converted.",
     "ecs capacityProviderArns": "Creating a managed daemon is rejected, so none exists.",
     "ecs critical": "The same.",
     "ecs instanceIdentityDocument": "It proves an identity on EC2. Hosts authenticate with their credentials.",
