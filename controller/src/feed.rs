@@ -10,10 +10,10 @@ use std::sync::Arc;
 use berth_model::change::Change;
 use berth_model::core::id::{Region, Revision};
 use berth_model::state::{State, View};
-use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
 
-use crate::limits::CHANGE_RING;
+use crate::limits::{CHANGE_RING, RECORDED_VIEWS};
 
 /// Where views and changes come from. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -21,7 +21,12 @@ pub struct Feed {
     views: watch::Receiver<View>,
     /// Weak: the feed ends with its publisher, not with the last of its readers.
     changes: broadcast::WeakSender<Published>,
+    recorded: broadcast::WeakSender<View>,
 }
+
+/// The views that were published since it was created. They are retained only while a recording needs them.
+#[derive(Debug, Default)]
+pub struct Recording(Option<broadcast::Receiver<View>>);
 
 /// One reader's place in the changes.
 #[derive(Debug)]
@@ -64,6 +69,7 @@ pub struct Ended;
 pub(crate) struct Publisher {
     views: watch::Sender<View>,
     changes: broadcast::Sender<Published>,
+    recorded: broadcast::Sender<View>,
 }
 
 #[derive(Clone, Debug)]
@@ -76,8 +82,9 @@ enum Published {
 pub(crate) fn channel() -> (Publisher, Feed) {
     let (views, newest) = watch::channel(Arc::new(State::default()));
     let (changes, _nobody_yet) = broadcast::channel(CHANGE_RING);
-    let feed = Feed { views: newest, changes: changes.downgrade() };
-    (Publisher { views, changes }, feed)
+    let (recorded, _nobody_yet) = broadcast::channel(RECORDED_VIEWS);
+    let feed = Feed { views: newest, changes: changes.downgrade(), recorded: recorded.downgrade() };
+    (Publisher { views, changes, recorded }, feed)
 }
 
 // === impl Publisher ===
@@ -85,6 +92,8 @@ pub(crate) fn channel() -> (Publisher, Feed) {
 impl Publisher {
     /// Publishes a view and what changed since the one before.
     pub(crate) fn publish(&self, view: View, changes: Vec<Changes>) {
+        // First, so that a recording has every view that a reader has seen. It fails when nobody is recording.
+        drop(self.recorded.send(Arc::clone(&view)));
         self.views.send_replace(view);
         for changes in changes {
             self.send(Published::Changes(changes));
@@ -134,6 +143,27 @@ impl Feed {
         let subscription = Subscription { views: self.views.clone(), changes };
         (self.view(), subscription)
     }
+
+    /// Starts to record views.
+    pub fn record(&self) -> Recording {
+        Recording(self.recorded.upgrade().map(|recorded| recorded.subscribe()))
+    }
+}
+
+// === impl Recording ===
+
+impl Recording {
+    /// The oldest recorded view that has this revision. Nothing that reacts to the revision can be in the first such view.
+    pub fn first_with(self, revision: Revision) -> Option<View> {
+        let mut views = self.0?;
+        loop {
+            match views.try_recv() {
+                Ok(view) if view.revision() >= revision => return Some(view),
+                Ok(_) | Err(TryRecvError::Lagged(_)) => {}
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return None,
+            }
+        }
+    }
 }
 
 // === impl Subscription ===
@@ -179,6 +209,19 @@ mod tests {
             assert!(feed.revision() >= revision);
         }
         assert_eq!(subscription.next().now_or_never(), None);
+    }
+
+    #[test]
+    fn a_recording_finds_the_first_view_with_a_revision_and_then_retains_none() {
+        let (publisher, feed) = channel();
+        let (recording, other) = (feed.record(), feed.record());
+        let views = [2, 4, 5].map(view);
+        for view in &views {
+            publisher.publish(Arc::clone(view), vec![]);
+        }
+        assert_eq!(recording.first_with(3).map(|view| view.revision()), Some(4));
+        assert!(other.first_with(6).is_none());
+        assert_eq!(views.each_ref().map(Arc::strong_count), [1, 1, 2], "only the newest is retained");
     }
 
     #[tokio::test]

@@ -133,6 +133,9 @@ pub const PROPOSALS_IN_FLIGHT: usize = 8_192;
 /// Changes that a subscriber may be behind; beyond it, it is told to look at the whole view.
 pub const CHANGE_RING: usize = 4_096;
 
+/// Views that are retained for the responses to writes in flight; beyond it, a response shows a later state.
+pub const RECORDED_VIEWS: usize = 32;
+
 /// Addresses of controllers that connections are kept to; beyond it, all are made again when they are next needed.
 pub const PEER_ADDRESSES: usize = 64;
 

@@ -24,6 +24,7 @@ use crate::api::dependencies::RemoveError;
 use crate::conduit::{self, Outputs};
 use crate::config::Config;
 use crate::error::Unavailable;
+use crate::feed::Recording;
 use crate::leader::Current;
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 use crate::line::Line;
@@ -117,6 +118,10 @@ pub(crate) struct Usages {
 impl api::Consensus for Store {
     fn views(&self) -> watch::Receiver<View> {
         self.consensus.feed().views()
+    }
+
+    fn record(&self) -> Recording {
+        self.consensus.feed().record()
     }
 
     fn generation(&self) -> u64 {

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::{Status, async_trait};
 
 use crate::error::Unavailable;
+use crate::feed::Recording;
 use crate::line::Line;
 pub use crate::proposer::ProposeError;
 use crate::store::metrics::OfRegion;
@@ -33,6 +34,11 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// As [`Self::propose`], and refused as if nobody led once this term is over.
     async fn propose_in(&self, term: u64, command: Command) -> Result<(Revision, Outcome), ProposeError>;
+
+    /// Starts to record the states that this controller applies. By default, the recording stays empty.
+    fn record(&self) -> Recording {
+        Recording::default()
+    }
 
     /// How often the cluster was begun again from what was left of it.
     fn generation(&self) -> u64 {

@@ -232,6 +232,7 @@ impl Shared {
             let tasks = tasks_of(&command);
             let is_iam = matches!(command, Command::Iam(_) | Command::PutRole(_));
             let command = view.addressed(command);
+            let recording = self.parts.consensus.record();
             let proposed = match term {
                 Some(term) => self.parts.consensus.propose_in(term, command).await,
                 None => self.parts.consensus.propose(command).await,
@@ -245,7 +246,9 @@ impl Shared {
                     debug!(lost, "a concurrent request took the capacity; retrying placement");
                 }
                 Ok((revision, outcome)) => {
-                    let after = self.caught_up(revision).await?.in_region(caller.region.as_ref());
+                    // The response shows what the request did, not what planners have made of it since.
+                    let newest = self.caught_up(revision).await?;
+                    let after = recording.first_with(revision).unwrap_or(newest).in_region(region);
                     return Ok(Made { outcome, before: view, view: after });
                 }
                 Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_iam) => {
