@@ -103,8 +103,11 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
     let start = start_all(&config, credential, &metrics, &presence, &shutdown);
+    // One listener for the whole run: a second one would miss a signal that arrived before it.
+    let mut signal = std::pin::pin!(shutdown.wait_for_signal());
     let agents = tokio::select! {
-        () = shutdown.wait_for_signal() => None,
+        biased;
+        () = &mut signal => None,
         agents = start => Some(agents?),
     };
     if let Some(agents) = agents {
@@ -116,7 +119,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         if let Some(path) = &config.ready_file {
             write_ready_file(path, &ops_address.to_string(), &instances)?;
         }
-        shutdown.wait_for_signal().await;
+        signal.await;
     }
     shutdown.drain(DRAIN).await.context("end")?;
     anyhow::ensure!(!shutdown.failed(), "an agent component failed");

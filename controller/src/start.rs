@@ -189,13 +189,18 @@ pub async fn run<L: Listen>(
     });
     follow_readiness(&consensus, readiness, &shutdown);
     let addresses = serde_json::json!({ "grpc": address, "ops": ops_address, "aws": aws_address });
-    write_ready_file(config.ready_file.as_deref(), &addresses)?;
+    let mut signal = std::pin::pin!(shutdown.wait_for_signal());
+    let entering = async {
+        write_ready_file(config.ready_file.as_deref(), &addresses)?;
+        bootstrap::enter(config, identity, &consensus, (&clock, &entropy)).await
+    };
     let entered = tokio::select! {
+        // Signals are handled before the ready file exists.
         biased;
-        // Cancel-safe: the token stays cancelled.
-        () = shutdown.token().cancelled() => Ok(()),
+        // Cancel-safe: it is awaited again below.
+        () = &mut signal => Ok(()),
         // Not cancel-safe, and need not be: the process ends.
-        entered = bootstrap::enter(config, identity, &consensus, (&clock, &entropy)) => entered,
+        entered = entering => entered,
     };
     if entered.is_ok() {
         if let Some(schedule) = config.backups() {
@@ -207,7 +212,9 @@ pub async fn run<L: Listen>(
             });
         }
         parts.start(&consensus, &shutdown);
-        shutdown.wait_for_signal().await;
+        if !shutdown.token().is_cancelled() {
+            signal.await;
+        }
     }
     // Calls that are under way wait for consensus, so they end before it does.
     end_within(SERVING_DRAIN, &serving).await;
