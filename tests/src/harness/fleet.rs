@@ -14,6 +14,7 @@ mod named;
 mod observe;
 mod shifted;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::OnceLock;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use berth_process::identity::{AccessKey, AdminIdentity, AgentIdentity, ClusterIdentity};
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -86,6 +88,8 @@ pub struct Fleet {
     hosts: Option<Hosts>,
     identity: AdminIdentity,
     allowed: Vec<String>,
+    /// The containers that the client of [`Fleet::build_client`] was copied to.
+    has_client: Mutex<BTreeSet<String>>,
     dir: PathBuf,
     slot: Slot,
     finished: bool,

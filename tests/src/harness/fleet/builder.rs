@@ -204,6 +204,7 @@ impl Builder {
             hosts,
             identity,
             allowed: Vec::new(),
+            has_client: parking_lot::Mutex::default(),
             dir,
             slot,
             finished: false,

@@ -240,7 +240,12 @@ impl Fleet {
         let engine = self.engine(self.agent_of(task)?);
         let id = task.containers.first().context("it has a container")?.runtime_id();
         ensure!(!id.is_empty(), "it has not begun");
-        engine.docker(&["cp", &client.display().to_string(), &format!("{id}:{CLIENT}")])?;
+        // Only once: a program that is being overwritten cannot be started.
+        let mut has_client = self.has_client.lock();
+        if !has_client.contains(id) {
+            engine.docker(&["cp", &client.display().to_string(), &format!("{id}:{CLIENT}")])?;
+            has_client.insert(id.to_owned());
+        }
         Ok(engine.command(&[&["exec", "--interactive", id, CLIENT], arguments].concat()))
     }
 }
