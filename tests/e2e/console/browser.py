@@ -8,6 +8,8 @@ import subprocess
 import tempfile
 import time
 
+from isolation import Network
+
 KEYS = {
     "Tab": 9, "Enter": 13, "Escape": 27, "Space": 32, "ArrowDown": 40, "ArrowUp": 38, "Backspace": 8,
 }
@@ -21,7 +23,8 @@ FLAGS = [
 class Browser:
     """One page. What it asks of scripts that break, and of what never comes true, ends the test."""
 
-    def __init__(self, width=1280, height=800):
+    def __init__(self, width=1280, height=800, isolated=True):
+        self.network = Network(isolated)
         self.profile = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         to_browser, self.requests = os.pipe()
         self.answers, from_browser = os.pipe()
@@ -35,7 +38,7 @@ class Browser:
         # Its sandbox is nothing that root can have.
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
         command = ["chromium", *FLAGS, *sandbox, f"--user-data-dir={self.profile.name}", f"--window-size={width},{height}", "about:blank"]
-        self.process = subprocess.Popen(command, preexec_fn=pipes, close_fds=False, start_new_session=True,
+        self.process = self.network.run(subprocess.Popen, command, preexec_fn=pipes, close_fds=False, start_new_session=True,
                                         stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         os.close(to_browser)
         os.close(from_browser)
@@ -89,6 +92,7 @@ class Browser:
             self.faults.append(" ".join(str(one.get("description") or one.get("value")) for one in parameters["args"]))
 
     def open(self, url):
+        self.network.expose(url)
         answer = self.call("Page.navigate", url=url)
         assert "errorText" not in answer, answer
 

@@ -15,7 +15,7 @@ PICTURES = {
 
 def main():
     link, folder = sys.argv[1:]
-    with Browser(1200, 760) as browser:
+    with Browser(1200, 760, isolated=False) as browser:
         browser.open(link)
         for name, (place, step) in PICTURES.items():
             browser.until("the page", "!!document.querySelector('main')")
