@@ -2,7 +2,7 @@
 
 use berth_proto::DESCRIPTOR_SET;
 use berth_tests::harness::fleet::Fleet;
-use berth_tests::harness::{require_aws_clients, require_session_plugin, require_shell_image};
+use berth_tests::harness::{require_aws_clients, require_hosts, require_session_plugin, require_shell_image};
 use prost_reflect::DescriptorPool;
 
 use crate::clients::Clients;
@@ -47,9 +47,13 @@ async fn sessions_get_what_their_policies_say_on_every_controller() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_teams_share_a_cluster() {
-    let Some(python) = require_aws_clients().filter(|_| require_shell_image()) else { return };
+    let Some(python) = require_aws_clients().filter(|_| require_hosts() && require_shell_image()) else {
+        return;
+    };
     let Some(plugin) = require_session_plugin() else { return };
-    let fleet = Fleet::builder().controllers(1).agents(1).controller_flag("--task-healthy-after 1s");
+    // Its tasks call the task endpoint, for whose port the agents of one host compete.
+    let fleet =
+        Fleet::builder().controllers(1).agents(1).on_hosts().controller_flag("--task-healthy-after 1s");
     let mut fleet = fleet.start().await;
     fleet.allow("AccessDeniedException");
     clients(&python, &fleet).with("PLUGIN", plugin.to_str().unwrap()).run("access_teams.py").await;

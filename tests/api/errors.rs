@@ -1,8 +1,11 @@
 //! Errors: each that the API model knows of an operation is provoked and held as golden, or is in a table of those that
 //! cannot happen.
 
+use std::time::Duration;
+
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::require_aws_clients;
+use berth_tests::harness::wait::until;
 
 use super::clients::Clients;
 use super::coverage::operations;
@@ -32,6 +35,16 @@ async fn a_controller_without_a_majority_answers_nothing() {
     fleet.allow("a request got no response");
     fleet.kill(Member::Controller(1));
     fleet.kill(Member::Controller(2));
+    // Until it notices the loss, a leader proposes writes, and their result is unknown.
+    until("the survivor is not the leader", Duration::from_secs(60), async || {
+        let log = fleet.log(Member::Controller(0));
+        let count = |text| log.matches(text).count();
+        let has_left =
+            count("this controller is the leader") == count("this controller is no longer the leader");
+        anyhow::ensure!(has_left, "it still is");
+        Ok(())
+    })
+    .await;
     Clients::new(&python, &fleet).with("SERVED", &served()).run("errors_without_leader.py").await;
     fleet.start(Member::Controller(1)).await;
     fleet.finish().await;

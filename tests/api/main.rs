@@ -232,10 +232,17 @@ async fn certificates_are_issued_to_whom_a_host_belongs() {
         .stdout(log)
         .spawn()
         .expect("it starts");
+    // It generates keys first, and an order that fails is retried only after a minute.
+    until("Pebble listens", Duration::from_secs(60), async || {
+        Ok(std::net::TcpStream::connect(format!("127.0.0.1:{directory}")).map(drop)?)
+    })
+    .await;
     let fleet = Fleet::builder().controllers(1).agents(0);
     let fleet = fleet.controller_flag(&format!("--acme-directory https://127.0.0.1:{directory}/dir"));
     let fleet = fleet.controller_flag(&format!("--webhook-ca {}", write("ca", &authority.certificate_pem)));
-    let fleet = fleet.start().await;
+    let mut fleet = fleet.start().await;
+    // Pebble rejects one nonce in twenty. After several in a row, the controller starts the order again.
+    fleet.allow("badNonce");
     let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
     let clients = Clients::new(&python, &fleet).with("NAMES_PORT", &names).with("HTTP_PORT", &http);
     clients.with("TLS_PORT", &free()).run("certificates.py").await;
@@ -251,7 +258,11 @@ async fn logs_are_kept_and_read_as_clients_of_cloudwatch_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn boto3_acts_for_a_task_in_its_own_cluster() {
-    run_with_containers("inside.py").await;
+    let Some(python) = require_aws_clients().filter(|_| require_hosts()) else { return };
+    // Its task calls the task endpoint, for whose port the agents of one host compete.
+    let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
+    Clients::new(&python, &fleet).with("TASK_HOST", &fleet.address(Member::Agent(0))).run("inside.py").await;
+    fleet.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,8 @@ import json
 import os
 import re
 import time
+import urllib.error
+import urllib.request
 
 import boto3
 import botocore.config
@@ -119,6 +121,21 @@ def until(claim, holds, seconds=60):
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {seconds} s: {claim}")
         time.sleep(0.1)
+
+
+def page(url):
+    """The text of a page, once its server responds. A task is RUNNING before its application listens."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+    def read():
+        try:
+            return opener.open(url, timeout=10).read().decode()
+        except urllib.error.HTTPError:
+            raise
+        except OSError:
+            return None
+
+    return until(f"{url} responds", read)
 
 
 def definition(family, **more):

@@ -127,10 +127,6 @@ def check(watch, stage):
     until("both actions are over", lambda: len(actions()) == 2)
     assert actions()[0].startswith("Failed to execute action arn:aws:sns:"), actions()
     assert actions()[1] == f"Successfully executed action {PEOPLE}", actions()
-    watch.set_alarm_state(AlarmName=name, StateValue="OK", StateReason="to try it")
-    refused("ResourceNotFound", watch.set_alarm_state, AlarmName="none", StateValue="OK", StateReason="none")
-    history = watch.describe_alarm_history(AlarmName=name, HistoryItemType="StateUpdate")["AlarmHistoryItems"]
-    assert history[0]["HistorySummary"] == "Alarm updated from ALARM to OK", history
 
     # aws_cloudwatch_alarm_mute_rule
     quiet = f"quiet {stage}"
@@ -149,6 +145,11 @@ def check(watch, stage):
     [summary] = watch.list_alarm_mute_rules(AlarmName=name, Statuses=["ACTIVE"])["AlarmMuteRuleSummaries"]
     assert summary["AlarmMuteRuleArn"] == got["AlarmMuteRuleArn"], summary
     told.pop(name)
+    # An evaluation can return it to ALARM at any time, so it is muted before its state is set.
+    watch.set_alarm_state(AlarmName=name, StateValue="OK", StateReason="to try it")
+    refused("ResourceNotFound", watch.set_alarm_state, AlarmName="none", StateValue="OK", StateReason="none")
+    history = watch.describe_alarm_history(AlarmName=name, HistoryItemType="StateUpdate")["AlarmHistoryItems"]
+    assert "Alarm updated from ALARM to OK" in [item["HistorySummary"] for item in history[:2]], history
     watch.set_alarm_state(AlarmName=name, StateValue="ALARM", StateReason="while it is muted")
     time.sleep(2)
     assert name not in told, "it is muted"

@@ -11,6 +11,8 @@ watch.put_metric_alarm(
     Period=60,
     EvaluationPeriods=1,
     Threshold=10.0,
+    # Otherwise the next evaluation undoes SetAlarmState.
+    TreatMissingData="ignore",
     ComparisonOperator="GreaterThanThreshold",
 )
 container = {"name": "web", "image": "web:1", "memory": 64}

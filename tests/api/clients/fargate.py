@@ -4,6 +4,7 @@ health check; and its next revision.
 
 import json
 
+from berth import until
 from cli import aws
 
 aws("ssm", "put-parameter", "--name", "/prod/token", "--type", "SecureString", "--value", "open sesame")
@@ -54,5 +55,12 @@ aws("ecs", "update-service", "--service", "shop", "--task-definition", "shop")
 aws("ecs", "wait", "services-stable", "--services", "shop")
 assert {task["taskDefinitionArn"].rsplit("/")[-1] for task in tasks()} == {"shop:2"}, tasks()
 assert {task["healthStatus"] for task in tasks()} <= {"HEALTHY", "UNKNOWN"}, tasks()
-said = aws("logs", "filter-log-events", "--log-group-name", "/ecs/shop", "--filter-pattern", "letters")["events"]
+
+
+def logged():
+    said = aws("logs", "filter-log-events", "--log-group-name", "/ecs/shop", "--filter-pattern", "letters")["events"]
+    return said if len(said) >= 6 else None
+
+
+said = until("the lines of all six tasks are stored", logged)
 assert sorted(event["message"] for event in said) == ["first with 11 letters"] * 3 + ["second with 11 letters"] * 3, said

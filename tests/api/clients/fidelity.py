@@ -61,8 +61,8 @@ ecs.create_service(
 waits("services_stable", services=["web"])
 first = ecs.list_tasks(serviceName="web")["taskArns"][0]
 assert tags(first) == {"of": "service", "aws:ecs:clusterName": "default", "aws:ecs:serviceName": "web"}, tags(first)
-ecs.update_service(service="web", propagateTags="TASK_DEFINITION", forceNewDeployment=True)
-assert {one["status"] for one in service("web")["deployments"]} == {"PRIMARY", "ACTIVE"}
+updated = ecs.update_service(service="web", propagateTags="TASK_DEFINITION", forceNewDeployment=True)["service"]
+assert {one["status"] for one in updated["deployments"]} == {"PRIMARY", "ACTIVE"}
 waits("services_stable", services=["web"])
 assert [one["status"] for one in service("web")["deployments"]] == ["PRIMARY"]
 until("the deployment is over", lambda: service("web")["deployments"][0]["rolloutState"] == "COMPLETED")

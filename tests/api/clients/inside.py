@@ -3,10 +3,9 @@ takes them for the task's own cluster."""
 
 import json
 import os
-import urllib.request
 
 import boto3
-from berth import client, definition, refused, until
+from berth import client, definition, page, refused, until
 from botocore.config import Config
 
 ecs = client()
@@ -23,18 +22,13 @@ def running():
 
 
 task = until("the task runs", running)
-address = f"http://127.0.0.1:{task['containers'][0]['networkBindings'][0]['hostPort']}"
+address = f"http://{os.environ['TASK_HOST']}:{task['containers'][0]['networkBindings'][0]['hostPort']}"
 
 
-def read(path):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    return opener.open(address + path, timeout=10).read().decode()
-
-
-told = dict(line.split("=", 1) for line in until("it answers", lambda: read("/")).splitlines())
+told = dict(line.split("=", 1) for line in page(f"{address}/").splitlines())
 assert told["AWS_EXECUTION_ENV"] == "AWS_ECS_EC2" and told["AWS_REGION"] == "us-east-1", told
 uri = next(name for name in told if name.startswith("AWS_CONTAINER_CREDENTIALS_"))
-credentials = json.loads(read(f"/ask?at={uri}&path=").split("\r\n\r\n", 1)[1])
+credentials = json.loads(page(f"{address}/ask?at={uri}&path=").split("\r\n\r\n", 1)[1])
 
 session = boto3.session.Session(
     credentials["AccessKeyId"], credentials["SecretAccessKey"], credentials["Token"], "us-east-1"

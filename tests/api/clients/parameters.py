@@ -1,9 +1,8 @@
 """Parameters and secrets as deploy tools keep them, and as a container of a task finds them in its environment."""
 
 import json
-import urllib.request
 
-from berth import client, definition, refused, until
+from berth import client, definition, page, refused, until
 
 ecs, ssm, sm = client(), client("ssm"), client("secretsmanager")
 
@@ -32,7 +31,7 @@ assert [entry["Name"] for entry in below] == ["/prod/db/password", "/prod/db/url
 everything = ssm.get_paginator("get_parameters_by_path").paginate(
     Path="/", Recursive=True, PaginationConfig={"PageSize": 2}
 )
-assert len([entry for page in everything for entry in page["Parameters"]]) == 3
+assert len([entry for one in everything for entry in one["Parameters"]]) == 3
 described = ssm.describe_parameters(
     ParameterFilters=[{"Key": "Name", "Option": "BeginsWith", "Values": ["/prod/db"]}]
 )["Parameters"]
@@ -217,15 +216,10 @@ def task(arn, status):
     return task["lastStatus"] in (status, "STOPPED") and task
 
 
-def read(port):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    return opener.open(f"http://127.0.0.1:{port}/", timeout=10).read().decode()
-
-
 running = until("the task runs", lambda: task(arn, "RUNNING"))
 assert running["lastStatus"] == "RUNNING", running
 port = running["containers"][0]["networkBindings"][0]["hostPort"]
-told = dict(line.split("=", 1) for line in until("it answers", lambda: read(port)).splitlines())
+told = dict(line.split("=", 1) for line in page(f"http://127.0.0.1:{port}/").splitlines())
 expected = {
     "TASK_URL": "db:2",
     "TASK_LABELLED": "db:1",

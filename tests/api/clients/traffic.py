@@ -155,9 +155,12 @@ def ask_on():
 asking = threading.Thread(target=ask_on)
 asking.start()
 for _ in range(3):
-    before, count = running(), len(answers)
+    before = running()
     os.kill(KEEPER, signal.SIGHUP)
-    until(lambda: running() not in (before, []) and len(answers) > count + 20)
+    until(lambda: running() not in (before, []))
+    # Only the new one's responses count: a signal during the restart would start two proxies.
+    count = len(answers)
+    until(lambda: len(answers) > count + 20)
 is_over.set()
 asking.join()
 assert set(answers) == {200}, {status: answers.count(status) for status in set(answers)}
@@ -384,7 +387,7 @@ assert served(ssl.TLSVersion.TLSv1_2) == by_kind["ECDSA"]
 assert served(ssl.TLSVersion.TLSv1_2, "aRSA") == by_kind["RSA"]
 
 # A client that knows every rule of HTTP/2, and breaks them.
-strict = subprocess.run([os.environ["H2SPEC"], "-t", "-k", "-h", "127.0.0.1", "-p", str(TLS_PORT)], capture_output=True, text=True)
+strict = subprocess.run([os.environ["H2SPEC"], "--timeout", "10", "-t", "-k", "-h", "127.0.0.1", "-p", str(TLS_PORT)], capture_output=True, text=True)
 assert strict.returncode == 0, strict.stdout[-3000:]
 elb.delete_load_balancer(LoadBalancerArn=lb)
 for arn in (certificate, *extra):
