@@ -211,7 +211,8 @@ async fn requests_take_turns_and_tell_where_they_came_from() {
 async fn a_connection_that_its_target_closed_costs_no_request() {
     // It says nothing of closing, as one that restarts.
     let server = Server::start(|_| ok("once").map(|(answer, _)| (answer, false)));
-    let (_traffic, port, shutdown) = start(&[&server]).await;
+    // The connections of health checks would count as closed too.
+    let (_traffic, port, shutdown) = start_with(|port| unchecked(port, &server)).await;
     for request in [&[GET], &[POST], &[GET], &[POST], &[POST]] {
         let closed = server.closed.load(Ordering::SeqCst);
         let answers = ask(port, request).await;

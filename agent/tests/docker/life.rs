@@ -137,7 +137,7 @@ async fn containers_stop_in_the_reverse_of_the_order_in_which_they_started() {
     let member = |name: &str, after: Vec<ecs::ContainerDependency>| {
         let script = format!(
             "trap 'sleep 0.3; echo {name} >> /order/file; cat /order/file; exit 0' TERM; \
-             while true; do sleep 0.1; done"
+             echo polite; while true; do sleep 0.1; done"
         );
         let mut container = shell(name, &script);
         container.stop_timeout = Some(10);
@@ -155,11 +155,13 @@ async fn containers_stop_in_the_reverse_of_the_order_in_which_they_started() {
     let volume = ecs::Volume { name: Some("order".to_owned()), ..Default::default() };
     wanted.task_definition.as_mut().expect("it has one").volumes = vec![volume];
     let id = host.want(wanted).await;
-    host.until_status(&id, "RUNNING").await;
+    for container in host.until_status(&id, "RUNNING").await.containers {
+        host.until_polite(&container).await;
+    }
     host.want_stopped(&id).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     let codes: Vec<_> = stopped.containers.iter().map(|container| container.exit_code).collect();
     assert_eq!(codes, [Some(0); 3], "every one of them heard SIGTERM");
     let last = stopped.containers.iter().find(|container| container.name == "back").expect("it is one");
-    assert_eq!(host.logs(&last.runtime_id), "front\nmiddle\nback");
+    assert_eq!(host.logs(&last.runtime_id), "polite\nfront\nmiddle\nback");
 }

@@ -20,6 +20,8 @@ fn listen() -> (Server, Arc<Mutex<Vec<String>>>) {
         for mut stream in listener.incoming().flatten() {
             let kept = Arc::clone(&kept);
             std::thread::spawn(move || {
+                // The pause that ends a request is measured from its first byte.
+                let _ = stream.peek(&mut [0]);
                 stream.set_read_timeout(Some(Duration::from_millis(100))).expect("set");
                 let (mut text, mut buffer) = (Vec::new(), [0; 4_096]);
                 while let Ok(length @ 1..) = stream.read(&mut buffer) {

@@ -88,6 +88,10 @@ async fn a_client_stays_with_its_target_until_that_leaves_and_hears_whom_it_aske
         (0..100).find_map(|_| find()).expect("both get clients")
     };
     let (stays, moves) = (client_of("first"), client_of("second"));
+    // From here on every request gets a response, however busy the machine is.
+    for client in [&stays, &moves] {
+        client.set_read_timeout(Some(PATIENCE)).expect("set");
+    }
     for _ in 0..10 {
         assert_eq!((ask(&stays).as_deref(), ask(&moves).as_deref()), (Some("first"), Some("second")));
     }

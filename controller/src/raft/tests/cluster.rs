@@ -1,7 +1,6 @@
 //! Three controllers: writes, reads, a lost leader, restarts.
 
 use berth_model::command::Outcome;
-use berth_process::config::NonZeroDuration;
 use berth_process::telemetry::test::capture;
 use futures::future::join_all;
 use tokio::time::Instant;
@@ -105,9 +104,7 @@ async fn a_controller_that_restarts_has_everything_again() {
 #[tokio::test]
 async fn a_controller_that_is_away_is_told_of_once() {
     let captured = capture();
-    let mut cluster = Cluster::new(9);
-    cluster.config.election_timeout_min = NonZeroDuration::from_millis(300);
-    cluster.config.election_timeout_max = NonZeroDuration::from_millis(500);
+    let cluster = Cluster::new(9);
     let mut controllers = cluster.of(3).await;
     let away = controllers.pop().unwrap().stop().await;
     let told = async {
