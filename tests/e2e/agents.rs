@@ -42,9 +42,14 @@ async fn an_agent_that_ends_in_order_gets_nothing_new_and_loses_nothing() {
     let before = fleet.all_containers().unwrap();
     fleet.stop(Member::Agent(0)).await;
     let instance = fleet.instance(0).to_owned();
-    let instances = fleet.api().instances().await.unwrap();
-    let ended = instances.iter().find(|it| it.container_instance_arn().ends_with(&instance)).unwrap();
-    assert!(!ended.agent_connected(), "it has said that it ends: {ended:?}");
+    // Half the time after which an agent that says nothing counts as lost.
+    until("it has said that it ends", std::time::Duration::from_secs(5), async || {
+        let instances = fleet.api().instances().await?;
+        let ended = instances.iter().find(|it| it.container_instance_arn().ends_with(&instance));
+        ensure!(ended.is_some_and(|it| !it.agent_connected()), "{ended:?}");
+        Ok(())
+    })
+    .await;
     fleet.scale("web", 9).await.unwrap();
     until("three more run", SOON, async || {
         let running = fleet.api().service("web").await?.running_count();

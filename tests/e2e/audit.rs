@@ -35,7 +35,8 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
         fleet.start(controller).await;
         until("the new disk has copied the trail", SOON, async || {
             ensure!(fleet.metric(controller, "berth_audit_whole").await? > 0.0, "not yet");
-            Ok(())
+            // Until it votes, the next loss would cost the quorum.
+            crate::recovery::voters(&fleet, 3).await
         })
         .await;
     }

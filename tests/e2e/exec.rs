@@ -169,15 +169,15 @@ async fn what_sessions_print_is_kept_where_the_cluster_says() {
     // Where the log of the container goes, or nowhere.
     let options =
         [("awslogs-group", "/ecs/own"), ("awslogs-create-group", "true"), ("awslogs-region", "us-east-1")];
-    let driver = ecs::LogDriver::Awslogs;
-    fleet.register_logged("logged", &[], driver, &options).await.expect("register");
+    fleet.register_logged("logged", &[], ecs::LogDriver::Awslogs, &options).await.expect("register");
     let logged = id_of(&fleet.start_task_on("logged", 0).await.expect("started")).to_owned();
     let check = ["exec", "--force", &logged, "--", "/berth-app", "--nobody-knows"];
     keep_sessions(&fleet, ecs::ExecuteCommandLogging::None, None).await;
     until("it runs", SOON, async || {
+        ensure!(fleet.api().task(&logged).await?.last_status() == "RUNNING", "it does not run yet");
+        ensure!(transcripts(&fleet, "/ecs/own").await?.len() == 1, "its own log is not there yet");
         let said = fleet.berth_output(&check).await?;
         ensure!(said.status.code().is_some_and(|code| code > 0) && said.stderr.len() < 4_096, "{said:?}");
-        ensure!(transcripts(&fleet, "/ecs/own").await?.len() == 1, "its own log is not there yet");
         Ok(())
     })
     .await;

@@ -56,7 +56,9 @@ fn connect(fleet: &Fleet, from: &ecs::Task, address: &str, port: u16) -> Result<
 
 async fn start(fleet: &Fleet, family: &str) -> (ecs::Task, String) {
     let arn = fleet.start_addressed(family, 0, &[]).await.expect("start");
-    until("the task runs", SOON, async || fleet.addressed(&arn).await).await
+    let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
+    until("the application listens", SOON, async || connect(fleet, &task, "127.0.0.1", 8080)).await;
+    (task, address)
 }
 
 /// A task that may have faults, one that may not, and their addresses.

@@ -81,6 +81,11 @@ async fn a_power_cut_costs_only_the_tasks_of_its_host() {
     );
 
     fleet.power_on(Member::Agent(0)).await;
+    until("the agent is connected", SOON, async || {
+        ensure!(fleet.api().instances().await?.iter().all(|instance| instance.agent_connected()), "not yet");
+        Ok(())
+    })
+    .await;
     fleet.scale("web", 9).await.unwrap();
     until("the host takes tasks again", LATER, async || {
         let tasks = fleet.running("web", 9).await?;

@@ -120,7 +120,8 @@ async fn a_controller_that_replaces_another_has_what_was_written_before_it_came(
     fleet.start(Member::Controller(3)).await;
     until("the new one has copied what there is", LATER, async || {
         ensure!(is_whole(&fleet, 3).await?, "it has not");
-        Ok(())
+        // Until it votes, the next loss would cost the quorum.
+        super::recovery::voters(&fleet, 3).await
     })
     .await;
     // The other one as well.

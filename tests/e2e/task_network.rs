@@ -50,10 +50,13 @@ while True:
         break
 ";
 
-/// A task on an agent's host, once it runs.
+/// A task on an agent's host, once both of its applications listen. It is RUNNING before that.
 async fn start(fleet: &Fleet, agent: usize, groups: &[&str]) -> (ecs::Task, String) {
     let arn = fleet.start_addressed("net", agent, groups).await.expect("start");
-    until("the task runs", SOON, async || fleet.addressed(&arn).await).await
+    let (task, address) = until("the task runs", SOON, async || fleet.addressed(&arn).await).await;
+    let listens = |port: u16| get(fleet, &task, &format!("http://127.0.0.1:{port}/healthz"));
+    until("both applications listen", SOON, async || listens(8080).and_then(|_| listens(8081))).await;
+    (task, address)
 }
 
 /// An echo comes back, of so many bytes.
@@ -411,8 +414,7 @@ async fn a_host_can_be_freed_of_what_a_killed_agent_left() {
     fleet.kill(host);
     let program = berth_tests::harness::binary::path("berth-agent").unwrap();
     fleet.on_host(host, &[program.to_str().unwrap(), "--remove-task-network"]).unwrap();
-    let left = left_on_host(&fleet, 0);
-    assert!(left.is_empty(), "{left}");
+    assert_eq!(left_on_host(&fleet, 0), "");
     fleet.allow_disturbance();
     fleet.finish().await;
 }

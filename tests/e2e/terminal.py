@@ -14,6 +14,8 @@ import threading
 import time
 
 DEADLINE_S = 60
+# One process prints and waits. Between two commands, Ctrl-C would go to the shell and not end the second.
+INTERRUPTIBLE = "(echo go''ing; exec sleep 1000)\r"
 
 
 def set_size(fd, columns, rows):
@@ -85,7 +87,7 @@ def shell(arguments):
     terminal.expect("resized")
     check(not terminal.is_as_before(), "keys are passed on as they are")
     # Ctrl-C is for the command, not for who passes it on.
-    terminal.type("echo go''ing; sleep 1000\r")
+    terminal.type(INTERRUPTIBLE)
     terminal.expect("going")
     terminal.type("\x03")
     terminal.expect("# ")
@@ -183,7 +185,7 @@ def plugin(arguments):
     terminal.type("echo here as we''ll\r")
     terminal.expect("here as well")
     terminal.expect("# ")
-    terminal.type("echo go''ing; sleep 1000\r")
+    terminal.type(INTERRUPTIBLE)
     terminal.expect("going")
     terminal.type("\x03")
     terminal.expect("# ")

@@ -102,7 +102,12 @@ async fn the_limits_of_a_task_are_those_of_all_its_containers_together() {
     restart_agent(&mut fleet, |_| ()).await;
     let id = id_of(task.task_arn()).to_owned();
     let go = ["exec", &id, "--force", "-c", "wanter", "--", "touch", "/tmp/go"];
-    until("the command is carried out", SOON, async || fleet.berth(&go).await).await;
+    until("the command is carried out", SOON, async || {
+        let ran = fleet.berth(&go).await.map(drop);
+        // The container can be killed before the command has reported its success.
+        if describe(&fleet, task.task_arn()).await?.last_status() == "STOPPED" { Ok(()) } else { ran }
+    })
+    .await;
     let stopped = wait_for(&fleet, task.task_arn(), "STOPPED").await;
     let container = |name: &str| stopped.containers.iter().find(|one| one.name() == name).expect("it is one");
     let wanter = container("wanter");

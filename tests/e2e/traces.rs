@@ -120,6 +120,9 @@ async fn nothing_of_200_tasks_is_left_though_the_agent_was_killed_among_them() {
     wait_for(&fleet, &first, "STOPPED").await;
     until("the first is gone", SOON, async || {
         ensure!(fleet.engine(0).containers("berth.task")?.is_empty(), "not yet");
+        // Its volume is removed after its container.
+        let volumes = fleet.engine(0).docker(&["volume", "ls", "--quiet", "--filter", "label=berth.task"])?;
+        ensure!(volumes.is_empty(), "{volumes}");
         Ok(())
     })
     .await;

@@ -56,6 +56,13 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     fleet.kill(leader);
     fleet.start(leader).await;
     assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
+    // The task starts while the move is still cleaning up.
+    until("the move ends", SOON, async || {
+        let volume = describe(&fleet, "rows").await?;
+        ensure!(volume["operation"]["status"] == "SUCCEEDED", "{volume}");
+        Ok(())
+    })
+    .await;
     assert_eq!(describe(&fleet, "rows").await.unwrap()["operation"]["checksum"].as_str().unwrap().len(), 64);
     assert!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err(), "the old copy is removed");
     fleet.berth(&["instance", "activate", &ids[first]]).await.unwrap();

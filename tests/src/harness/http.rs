@@ -41,6 +41,8 @@ pub async fn ask(
     path: &str,
     put: Option<&str>,
 ) -> Result<(u16, String)> {
+    // A task is RUNNING before its application listens.
+    get_patiently(container, "/").await?;
     let method = if put.is_some() { "PUT" } else { "GET" };
     let query = format!("/ask?at={variable}&path={path}&method={method}&body={}", put.unwrap_or_default());
     let answer = get_within(PATIENCE, container, &query).await?;
