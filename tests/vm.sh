@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A machine of its own: Debian 12 with systemd, cgroup v2 and Debian's kernel, in QEMU.
 #   vm.sh test         runs in it what other machines skip or see only half of, and stops it
+#   vm.sh libvirt      tests the libvirt driver with guests of its own; `test` ends with this
 #   vm.sh disk         builds its disk from Debian's packages, if there is none
 #   vm.sh start        starts it and waits until it answers
 #   vm.sh run COMMAND  runs a command line in it as root, in this folder if it is shared
@@ -49,7 +50,7 @@ configure() {
 # Some machines have a /dev/kvm behind which nothing answers. This kernel ends at once, for it has no disk.
 accelerator() {
     if [ -w /dev/kvm ] && timeout --kill-after=1 10 qemu-system-x86_64 -accel kvm -cpu max -m 256 -display none \
-        -no-reboot -kernel "$DISK/kernel" -append panic=-1; then echo kvm; else echo tcg,thread=multi; fi
+        -no-reboot -kernel "$1" -append panic=-1; then echo kvm; else echo tcg,thread=multi; fi
 }
 
 disk() {
@@ -65,7 +66,7 @@ disk() {
     mmdebstrap --quiet --variant=minbase --include="$PACKAGES" bookworm "$root"
     configure "$root"
     cp "$root"/boot/vmlinuz-* "$DISK/kernel"
-    accelerator >"$DISK/accelerator"
+    accelerator "$DISK/kernel" >"$DISK/accelerator"
     truncate -s 16G "$DISK/new.img"
     mke2fs -q -t ext4 -d "$root" "$DISK/new.img"
     rm -rf "$root"
@@ -145,6 +146,19 @@ package() {
 # What it emulates takes its time.
 services() { run env BERTH_PATIENCE=600 tests/vm/services.sh "$@"; }
 
+# `libvirt [PACKAGE]`. Its guests run on this computer, not in the machine above.
+libvirt() {
+    cd "$SHARE"
+    local package=${1:-} kvm=false
+    [ -n "$package" ] || package=$(package)
+    deploy/images.sh app
+    mkdir -p "$TARGET/vm"
+    BERTH_GUEST_BASE=$TARGET/vm/guest-base.tar deploy/guest-image.sh "$package" "$TARGET/vm/guest.qcow2"
+    tar -xOf "$TARGET/vm/guest-base.tar" --wildcards './boot/vmlinuz-*' >"$TARGET/vm/guest-kernel"
+    [ "$(accelerator "$TARGET/vm/guest-kernel")" != kvm ] || kvm=true
+    BERTH_BIN_DIR=$TARGET/debug BERTH_VM_KVM=$kvm tests/vm/libvirt.sh test "$TARGET/vm/guest.qcow2"
+}
+
 # The services last: they are a second owner of the machine's containers and network.
 run_tests() {
     cd "$SHARE"
@@ -164,12 +178,14 @@ run_tests() {
     sleep 5
     wait_for_it
     services rebooted
+    stop
+    libvirt "$package"
 }
 
 case ${1:-} in
 test) run_tests ;;
-disk | start | stop) "$1" ;;
+disk | start | stop | libvirt) "$1" ;;
 wait) wait_for_it ;;
 run) shift; run "$@" ;;
-*) sed -n '2,10p' "$0"; exit 2 ;;
+*) sed -n '2,11p' "$0"; exit 2 ;;
 esac

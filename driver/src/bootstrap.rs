@@ -1,0 +1,100 @@
+//! What turns a new machine into a host: a shell script that runs `berth join`, and cloud-init user data that contains it.
+//!
+//! Every value is quoted for the shell. The join token is passed in the environment, so it is in no command line and no log.
+
+mod multipart;
+
+use std::borrow::Cow;
+use std::io::Read as _;
+
+use flate2::read::MultiGzDecoder;
+
+use crate::contract::Create;
+use multipart::Part;
+
+/// Compressed user data that expands to more is passed on compressed. EC2 allows 16 KiB before expansion.
+const USER_DATA_BYTES: u64 = 4 << 20;
+
+/// User data written for ECS appends to a file in this directory.
+const PREPARE: &str = "#!/bin/sh\nmkdir -p /etc/ecs\n";
+
+/// The operator's settings for the hosts of a driver.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// `--config-dir` of `berth join`.
+    pub config_dir: Option<String>,
+    /// `--state-dir` of `berth join`.
+    pub state_dir: Option<String>,
+    /// More flags for `berth-agent`.
+    pub agent_flags: Vec<String>,
+    /// More flags for `berth-proxy`.
+    pub proxy_flags: Vec<String>,
+}
+
+/// A POSIX shell script that joins the machine on which it runs as root. Berth must be installed. It can be repeated.
+///
+/// It contains the join token: pass it in a private file or on standard input, not as an argument.
+pub fn script(request: &Create, options: &Options) -> String {
+    if request.join.controllers.is_empty() {
+        return "#!/bin/sh\necho 'The request names no controllers, so this machine does not join.'\n"
+            .to_owned();
+    }
+    let mut arguments = request.join_arguments();
+    arguments.extend(options.config_dir.iter().map(|directory| format!("--config-dir={directory}")));
+    arguments.extend(options.state_dir.iter().map(|directory| format!("--state-dir={directory}")));
+    arguments.extend(options.proxy_flags.iter().map(|flag| format!("--proxy-flag={flag}")));
+    arguments.push("--".to_owned());
+    arguments.extend_from_slice(&options.agent_flags);
+    let arguments: Vec<String> = arguments.iter().map(|argument| quote(argument)).collect();
+    format!(
+        "#!/bin/sh\nset +xv\ntoken={}\nset -- {}\n{}",
+        quote(&request.join.token),
+        arguments.join(" "),
+        include_str!("bootstrap/join.sh").split_once("\n\n").map_or("", |(_header, body)| body),
+    )
+}
+
+/// User data for cloud-init: the request's own, in any format that cloud-init accepts, and then [`script`].
+pub fn cloud_init(request: &Create, options: &Options) -> Vec<u8> {
+    let (own, join) = (expand(&request.user_data), script(request, options));
+    let parts = [
+        Some(Part::file("text/cloud-boothook", "berth-prepare", PREPARE.as_bytes())),
+        (!own.is_empty()).then(|| Part::user_data(&own)),
+        // cloud-init runs scripts in the order of their names. As on ECS, the agent starts after the user's scripts.
+        Some(Part::file("text/x-shellscript", "zzz-berth-join", join.as_bytes())),
+    ];
+    multipart::message(&parts.into_iter().flatten().collect::<Vec<_>>()).into_bytes()
+}
+
+/// One word for a POSIX shell. NUL, which a shell cannot represent, is removed.
+pub(crate) fn quote(text: &str) -> String {
+    format!("'{}'", text.replace('\0', "").replace('\'', r"'\''"))
+}
+
+/// User data without its gzip compression, if it has any.
+pub(crate) fn expand(user_data: &[u8]) -> Cow<'_, [u8]> {
+    let mut expanded = Vec::new();
+    match MultiGzDecoder::new(user_data).take(USER_DATA_BYTES).read_to_end(&mut expanded) {
+        Ok(count) if (count as u64) < USER_DATA_BYTES => Cow::Owned(expanded),
+        _ => Cow::Borrowed(user_data),
+    }
+}
+
+// === impl Options ===
+
+impl Options {
+    /// Rejects flags that `berth join` would reject on every machine.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let is_special = |char: char| char.is_whitespace() || char.is_control() || "\"'\\$`".contains(char);
+        let mut flags = self.agent_flags.iter().chain(&self.proxy_flags);
+        match flags.find(|flag| flag.is_empty() || flag.contains(is_special)) {
+            Some(flag) => {
+                Err(format!("the flag {flag:?} is empty or contains a space, quote, backslash or $"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,102 @@
+use std::io::Write as _;
+use std::process::{Command, Output};
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::contract::Join;
+
+fn request(text: &str) -> Create {
+    let join = Join {
+        controllers: vec!["c1:7400".to_owned(), "c2:7400".to_owned()],
+        ca_pin: "sha256:00".to_owned(),
+        token: format!("secret{text}"),
+        attributes: [("rack".to_owned(), text.to_owned())].into(),
+        ..Join::default()
+    };
+    Create { token: "i-1".to_owned(), zone: format!("z{text}"), join, ..Create::default() }
+}
+
+/// Runs the script with tracing on, and with shell functions in place of `berth` and the pause between attempts.
+fn run(script: &str, berth: &str) -> Output {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("script");
+    std::fs::write(&path, format!("berth() {{ {berth}; }}\nsleep() {{ :; }}\n{script}")).unwrap();
+    Command::new("sh").arg("-x").arg(&path).current_dir(&directory).output().unwrap()
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+/// The type and content of each part, as Python's `email` reads them. cloud-init uses it in the same way.
+fn parts(user_data: &[u8]) -> Vec<(String, String)> {
+    const READ: &str = "import email, json, sys
+parts = [part for part in email.message_from_string(sys.argv[1]).walk() if not part.is_multipart()]
+print(json.dumps([[part.get_content_type(), part.get_payload(decode=True).decode('latin-1')] for part in parts]))";
+    let message = cloud_init(&Create { user_data: user_data.to_vec(), ..request("") }, &Options::default());
+    let output =
+        Command::new("python3").args(["-c", READ, str::from_utf8(&message).unwrap()]).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+    #[test]
+    fn values_reach_berth_unchanged_and_the_token_only_in_the_environment(text in "[-a '\"\\\\$`;*\n(){}#!é]{0,12}") {
+        let options = Options { agent_flags: vec![text.clone()], ..Options::default() };
+        let output = run(&script(&request(&text), &options), r#"printf '%s\0' "$BERTH_JOIN_TOKEN" "$@""#);
+        let expected = format!(
+            "secret{text}\0join\0--controllers=c1:7400,c2:7400\0--ca-pin=sha256:00\0--host-name=i-1\0--zone=z{text}\0\
+             --attribute=rack={text}\0--\0{text}\0"
+        );
+        prop_assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+        prop_assert!(!String::from_utf8_lossy(&output.stderr).contains("secret"));
+    }
+}
+
+#[test]
+fn a_join_is_retried_unless_it_is_a_usage_error() {
+    let attempts = |request: &Create, berth: &str| {
+        let output = run(&script(request, &Options::default()), &format!("echo attempt; {berth}"));
+        (String::from_utf8_lossy(&output.stdout).matches("attempt").count(), output.status.code())
+    };
+    assert_eq!(attempts(&request(""), "[ -e tried ] && return; : >tried; return 3"), (2, Some(0)));
+    assert_eq!(attempts(&request(""), "return 2"), (1, Some(2)));
+    assert_eq!(attempts(&request(""), "return 3"), (20, Some(3)));
+    assert_eq!(attempts(&Create::default(), "return 3"), (0, Some(0)));
+}
+
+#[test]
+fn user_data_of_each_format_comes_between_the_preparation_and_the_join() {
+    let part = |kind: &str, content: &str| (kind.to_owned(), content.to_owned());
+    let shell = "#!/bin/sh\necho 'MIME-Version: 1.0'\r\n--\n";
+    let mime = "Content-Type: multipart/mixed; boundary=\"//\"\r\nMIME-Version: 1.0\r\n\r\n\
+                --//\r\nContent-Type: text/cloud-config\r\n\r\nruncmd: []\r\n\
+                --//\r\nContent-Type: text/x-shellscript\r\n\r\n#!/bin/sh\r\n--//--";
+    let nested = vec![part("text/cloud-config", "runcmd: []"), part("text/x-shellscript", "#!/bin/sh")];
+    let rows = [
+        (Vec::new(), Vec::new()),
+        (shell.into(), vec![part("text/plain", shell)]),
+        (gzip(b"#cloud-config\n"), vec![part("text/plain", "#cloud-config\n")]),
+        (mime.into(), nested.clone()),
+        (gzip(mime.as_bytes()), nested),
+        (vec![0xff, 0], vec![part("text/plain", "\u{ff}\0")]),
+    ];
+    let join = part("text/x-shellscript", &script(&request(""), &Options::default()));
+    for (user_data, own) in rows {
+        assert_eq!(
+            parts(&user_data),
+            [vec![part("text/cloud-boothook", PREPARE)], own, vec![join.clone()]].concat()
+        );
+    }
+}
+
+#[test]
+fn user_data_that_expands_without_bound_stays_compressed() {
+    let bomb = gzip(&vec![0; 1 << 20]).repeat(5);
+    assert_eq!(*expand(&bomb), *bomb);
+    assert_eq!(parts(&bomb)[1].0, "application/gzip");
+}

@@ -1,0 +1,9 @@
+//! Any output of `virsh`, or of a machine in an ssh pool.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|output: &str| {
+    berth_driver::fuzz_virsh(output);
+    berth_driver::fuzz_ssh(output);
+});
