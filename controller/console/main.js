@@ -4,6 +4,7 @@ import { html, render, useEffect, useRef, useState } from './view.js';
 import { chooseRegion, follow, login, logout, onLoggedOut, pause, session } from './api.js';
 import { Careful, Commands, Fault, Life, count, to, useDenial } from './ui.js';
 import { Audit } from './audit.js';
+import { Capacity, Group } from './capacity.js';
 import { Search } from './search.js';
 import { Start } from './start.js';
 import { Service, Services } from './services.js';
@@ -20,6 +21,7 @@ const PAGES = {
   services: [Services, 'Services'],
   tasks: [Tasks, 'Tasks'],
   instances: [Instances, 'Instances'],
+  capacity: [Capacity, 'Capacity'],
   volumes: [Volumes, 'Volumes'],
   logs: [LogsPage, 'Logs'],
   definitions: [Definitions, 'Task definitions'],
@@ -34,6 +36,7 @@ const PAGES = {
 };
 /** The request without which a page has nothing to show. */
 const NEEDS = {
+  capacity: ['capacity.v1.Capacity/DescribeMachineDrivers'],
   definitions: ['ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies'],
   images: ['ecr.v1.Registries/DescribeRepositories'],
   audit: ['cloudtrail.v1.Trails/LookupEvents'],
@@ -48,6 +51,7 @@ const BELOW = {
   service: [Service, 'services'],
   task: [Task, 'tasks'],
   terminal: [Terminal, 'tasks'],
+  group: [Group, 'capacity'],
   definition: [Definition, 'definitions'],
 };
 

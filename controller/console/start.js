@@ -6,6 +6,7 @@ import { alike, clusters, exitCodes, faultsOf, instances, isFailure, rollout, se
 import { Age, Loaded, OFTEN_MS, Status, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 import { Explain } from './explain.js';
+import { groupsOf } from './capacity.js';
 import { LastLines } from './logs.js';
 import { RollBack, Scale } from './actions.js';
 
@@ -15,21 +16,22 @@ const orNone = promise => promise.catch(() => []);
 async function look() {
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => load(cluster.clusterName))).then(lists => lists.flat());
-  const [allServices, stopped, hosts, controllers, alarms] = await Promise.all([
+  const [allServices, stopped, hosts, controllers, alarms, groups] = await Promise.all([
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
     each(cluster => instances(cluster).catch(unlessDenied([]))),
     orNone(call('admin.v1.Admin/ListControllers').then(answer => answer.controllers)),
     orNone(call('cloudwatch.v1.Alarms/DescribeAlarms', { StateValue: 'ALARM' }).then(answer => answer.MetricAlarms || [])),
+    orNone(groupsOf(found)),
   ]);
   const waiting = found.filter(cluster => cluster.pendingTasksCount > 0);
   const pending = (await Promise.all(waiting.map(cluster => tasks(cluster.clusterName, {}, 5)))).flat()
     .filter(task => !serviceOf(task) && ['PROVISIONING', 'PENDING'].includes(task.lastStatus));
-  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, pending };
+  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending };
 }
 
 /** One line for each thing that somebody should look at. */
-function problems({ services, hosts, controllers, alarms, pending }) {
+function problems({ services, hosts, controllers, alarms, groups, pending }) {
   const ofServices = services.filter(trouble).map(service => {
     const [cluster, primary] = [clusterOf(service.serviceArn), service.deployments?.find(one => one.status === 'PRIMARY') || {}];
     return {
@@ -54,7 +56,11 @@ function problems({ services, hosts, controllers, alarms, pending }) {
   const ofAlarms = alarms.map(alarm => ({
     id: alarm.AlarmArn, state: 'ALARM', kind: 'Alarm', name: alarm.AlarmName, href: to('alarms'), what: alarm.StateReason,
   }));
-  return [...ofServices, ...ofControllers, ...ofHosts, ...ofAlarms, ...ofTasks];
+  const ofGroups = groups.filter(group => group.problem).map(group => ({
+    id: group.arn, state: 'degraded', kind: 'Group', name: group.name, href: to('group', group.name),
+    what: 'cannot start or remove machines', why: group.problem,
+  }));
+  return [...ofServices, ...ofControllers, ...ofHosts, ...ofGroups, ...ofAlarms, ...ofTasks];
 }
 
 export function Start() {

@@ -122,13 +122,13 @@ export function Life() {
     <span aria-hidden="true">${sign} ${text}</span></span>`;
 }
 
-const GOOD = /^(RUNNING|ACTIVE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|steady|connected|healthy|leader|follower)$/;
+const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|steady|connected|healthy|leader|follower)$/;
 const BAD = /FAIL|UNHEALTHY|ALARM|IMPAIRED|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;
   const [kind, sign] = GOOD.test(of) ? ['good', '●'] : BAD.test(of) ? ['bad', '▲'] : ['busy', '◐'];
-  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING)$/.test(of);
+  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED)$/.test(of);
   return html`<span class=${`status ${isOver ? 'over' : kind}`} title=${title}>
     <i aria-hidden="true">${isOver ? '○' : sign}</i> ${of.replaceAll('_', ' ').toLowerCase()}</span>`;
 }

@@ -169,6 +169,9 @@ pub(crate) enum Command {
     /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),
+    /// Manage groups of machines that grow and shrink with their tasks
+    #[command(subcommand)]
+    Capacity(cmd::capacity::Capacity),
     /// Manage the credentials of hosts
     #[command(subcommand, alias = "hosts")]
     Host(cmd::host::Host),
@@ -177,6 +180,9 @@ pub(crate) enum Command {
     JoinToken(cmd::join_token::JoinToken),
     /// Add this host to a cluster
     Join(cmd::join::Join),
+    /// Test machine drivers
+    #[command(subcommand, alias = "drivers")]
+    Driver(cmd::driver::Driver),
     /// Rotate the CA and the keys in controller.json
     #[command(subcommand)]
     Rotate(cmd::rotate::Rotate),
@@ -315,6 +321,10 @@ mod tests {
             "berth lb ls",
             "berth lb get web",
             "berth load-balancer delete web",
+            "berth capacity create --fargate pool --max 4 --shape a,b --idle 5m --consolidation off --default=false",
+            "berth capacity update pool --desired 2 --wait",
+            "berth capacity refresh pool --cancel",
+            "berth svc update web --capacity-provider pool:3:1 --capacity-provider FARGATE",
             "berth controller ls",
             "berth reconciler list -o yaml",
             "berth profile set prod --endpoint a:1 --default-region eu-west-1 --use",
@@ -348,6 +358,12 @@ mod tests {
             "berth exec 3f2a91c0b7e4",
             "berth cp 3f2a91c0b7e4:/srv",
             "berth port-forward 3f2a91c0b7e4 80:",
+            "berth capacity create pool",
+            "berth capacity create ecs-pool --max 1",
+            "berth capacity update pool",
+            "berth capacity update pool --idle 1500ms",
+            "berth run web --capacity-provider pool:many",
+            "berth run web --capacity-provider pool --launch-type EC2",
             "berth secret put db",
             "berth service create web -t web --expose 80",
             "berth security-group authorize web --ingress --port many",

@@ -9,12 +9,14 @@ pub(crate) mod apply;
 pub(crate) mod attribute;
 pub(crate) mod audit;
 pub(crate) mod backup;
+pub(crate) mod capacity;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod console;
 pub(crate) mod controller;
 pub(crate) mod cp;
 pub(crate) mod dev;
+pub(crate) mod driver;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
@@ -70,9 +72,11 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Task(task) => Box::pin(task.run(context)).await,
         Command::Service(service) => Box::pin(service.run(context)).await,
         Command::Instance(instance) => Box::pin(instance.run(context)).await,
+        Command::Capacity(capacity) => Box::pin(capacity.run(context)).await,
         Command::Host(host) => Box::pin(host.run(context)).await,
         Command::JoinToken(token) => Box::pin(token.run(context)).await,
         Command::Join(join) => Box::pin(join.run(context)).await,
+        Command::Driver(driver) => Box::pin(driver.run(context)).await,
         Command::Rotate(rotate) => Box::pin(rotate.run(context)).await,
         Command::Image(image) => Box::pin(image.run(context)).await,
         Command::Volume(volume) => Box::pin(volume.run(context)).await,

@@ -2,8 +2,8 @@
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
-    ClusterSetting, ClusterSettingName, KeyValuePair, PlacementConstraint, PlacementConstraintType,
-    PlacementStrategy, PlacementStrategyType, PortMapping, Tag, TransportProtocol,
+    CapacityProviderStrategyItem, ClusterSetting, ClusterSettingName, KeyValuePair, PlacementConstraint,
+    PlacementConstraintType, PlacementStrategy, PlacementStrategyType, PortMapping, Tag, TransportProtocol,
 };
 
 /// `KEY=VALUE`, split at the first `=`.
@@ -99,6 +99,16 @@ pub(crate) fn placement_constraint(text: &str) -> Result<PlacementConstraint, St
         (_, Some(_)) => return Err(format!("`{kind}` takes no expression")),
     };
     Ok(PlacementConstraint { r#type: Some(known.into()), expression })
+}
+
+/// An item of a capacity provider strategy: `NAME`, `NAME:WEIGHT` or `NAME:WEIGHT:BASE`.
+pub(crate) fn capacity_provider(text: &str) -> Result<CapacityProviderStrategyItem, String> {
+    let wrong = || format!("`{text}` is not NAME, NAME:WEIGHT or NAME:WEIGHT:BASE");
+    let mut parts = text.splitn(3, ':');
+    let name = parts.next().filter(|name| !name.is_empty()).ok_or_else(wrong)?;
+    let mut number = |default| parts.next().map_or(Ok(default), str::parse).map_err(|_| wrong());
+    let (weight, base) = (Some(number(1)?), Some(number(0)?));
+    Ok(CapacityProviderStrategyItem { capacity_provider: Some(name.to_owned()), weight, base })
 }
 
 /// Splits `KIND`, `KIND=REST` and `type=KIND,MEMBER=REST`. The rest may contain anything.

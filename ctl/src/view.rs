@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod alarm;
+pub(crate) mod capacity;
 pub(crate) mod chart;
 pub(crate) mod cluster;
 pub(crate) mod host;
@@ -22,12 +23,20 @@ pub(crate) mod task_definition;
 pub(crate) mod usage;
 pub(crate) mod volume;
 
-use berth_proto::ecs::v1::Tag;
+use berth_proto::ecs::v1::{CapacityProviderStrategyItem, Tag};
 
 /// Tags as `key=value, key=value`.
 fn tags(tags: &[Tag]) -> String {
     let one = |tag: &Tag| format!("{}={}", tag.key(), tag.value());
     tags.iter().map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// A capacity provider strategy as `pool (weight 1, base 0), ...`.
+fn strategy(items: &[CapacityProviderStrategyItem]) -> String {
+    let one = |item: &CapacityProviderStrategyItem| {
+        format!("{} (weight {}, base {})", item.capacity_provider(), item.weight(), item.base())
+    };
+    items.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
 /// A count, or nothing where the API says nothing.

@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::time::parse_duration;
 
+pub(crate) mod machines;
 pub(crate) mod service;
 
 /// How often a wait looks: soon enough for a person, seldom enough for a controller.

@@ -181,6 +181,8 @@ impl Touched {
             Change::SecurityGroup(id) => touched("securityGroup", id),
             Change::Alarm(name) => touched("alarm", name),
             Change::Repository(name) => touched("repository", name),
+            Change::Group(name) if name.is_empty() => touched("driver", name),
+            Change::Group(name) => touched("group", name),
             Change::History => touched("history", &""),
             // What an agent is told is nothing that a page shows.
             Change::Manifest(_) => return None,

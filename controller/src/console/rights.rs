@@ -11,6 +11,7 @@ use berth_model::change::Change;
 use berth_model::core::id::{Region, ServiceKey};
 use berth_model::iam::access_key::Role;
 use berth_proto::admin::v1 as admin;
+use berth_proto::capacity::v1 as capacity;
 use berth_proto::cloudwatch::v1 as cloudwatch;
 use berth_proto::ec2::v1 as ec2;
 use berth_proto::ecr::v1 as ecr;
@@ -116,6 +117,14 @@ impl Console {
             Change::Repository(name) => may(
                 "/berth.ecr.v1.Registries/DescribeRepositories",
                 &ecr::DescribeRepositoriesRequest { repository_names: one(name), ..Default::default() },
+            ),
+            Change::Group(name) if name.is_empty() => may(
+                "/berth.capacity.v1.Capacity/DescribeMachineDrivers",
+                &capacity::DescribeMachineDriversRequest {},
+            ),
+            Change::Group(name) => may(
+                "/berth.capacity.v1.Capacity/DescribeCapacityGroup",
+                &capacity::DescribeCapacityGroupRequest { name: name.clone() },
             ),
             // It names nothing.
             Change::History => true,

@@ -108,6 +108,7 @@ macro_rules! streams {
     )* };
 }
 
+mod capacity;
 mod ecr;
 mod host;
 

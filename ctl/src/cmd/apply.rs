@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use berth_proto::ecs::v1::{CapacityProviderStrategyItem, SchedulingStrategy};
 use clap::Args;
 
 use crate::context::{Context, Session};
@@ -9,6 +10,7 @@ use crate::failure::{Exit, Failure};
 use crate::image::Mode;
 use crate::input;
 use crate::output::Ink;
+use crate::syntax;
 use crate::wait::WaitArgs;
 
 mod build;
@@ -52,6 +54,9 @@ pub(crate) struct Apply {
     /// Read variables from this file instead of .env
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
+    /// Capacity provider of the replica services for which the file sets no capacity; repeat it for a strategy
+    #[arg(long, value_parser = syntax::capacity_provider, value_name = "NAME[:WEIGHT[:BASE]]")]
+    capacity_provider: Vec<CapacityProviderStrategyItem>,
     /// Delete services of the project that are no longer in the file
     #[arg(long)]
     prune: bool,
@@ -87,7 +92,8 @@ impl Apply {
             if self.print_config {
                 return print(context, &document);
             }
-            let wanted = manifest::read(&document, &former_name, file)?;
+            let mut wanted = manifest::read(&document, &former_name, file)?;
+            self.set_capacity(&mut wanted);
             return self.apply(context, &context.connect()?, &wanted, Vec::new()).await;
         }
         let project = load::load(&self.options(text, stdin)).map_err(|errors| invalid(&errors))?;
@@ -105,9 +111,19 @@ impl Apply {
         let target = deployed::target(&session, &project, &former_name).await?;
         let target = compose::Target { may_build: !self.no_build, ..target };
         let mut wanted = compose::read(&project, &target).map_err(|errors| invalid(&errors))?;
+        self.set_capacity(&mut wanted);
         let mode = if self.dry_run { Mode::DryRun } else { Mode::Push };
         let images = Box::pin(build::run(context, &session, &mut wanted, mode)).await?;
         self.apply(context, &session, &wanted, images).await
+    }
+
+    fn set_capacity(&self, manifest: &mut Manifest) {
+        for request in manifest.services.iter_mut().map(|wanted| &mut wanted.request) {
+            let is_set = request.launch_type.is_some() || !request.capacity_provider_strategy.is_empty();
+            if !is_set && request.scheduling_strategy() != SchedulingStrategy::Daemon {
+                request.capacity_provider_strategy.clone_from(&self.capacity_provider);
+            }
+        }
     }
 
     fn options(&self, only_text: Option<String>, stdin: Option<String>) -> load::Options {

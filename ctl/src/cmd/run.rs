@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use berth_proto::ecs::v1::{
-    LaunchType, PlacementConstraint, PlacementStrategy, PortMapping, RunTaskRequest, Tag, Task,
-    TaskDefinition,
+    CapacityProviderStrategyItem, LaunchType, PlacementConstraint, PlacementStrategy, PortMapping,
+    RunTaskRequest, Tag, Task, TaskDefinition,
 };
 use clap::{ArgGroup, Args};
 
@@ -62,6 +62,9 @@ pub(crate) struct Run {
     /// The launch type
     #[arg(long, value_parser = task::launch_type, value_name = "TYPE")]
     launch_type: Option<LaunchType>,
+    /// Capacity provider; repeat it for a strategy [default: the cluster's default strategy]
+    #[arg(long, value_parser = syntax::capacity_provider, value_name = "NAME[:WEIGHT[:BASE]]", conflicts_with = "launch_type")]
+    capacity_provider: Vec<CapacityProviderStrategyItem>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random
     #[arg(long, value_parser = syntax::placement_strategy, value_name = "STRATEGY")]
     placement_strategy: Vec<PlacementStrategy>,
@@ -128,6 +131,7 @@ impl Run {
             overrides: has_overrides.then(|| self.overrides.for_container(container.to_owned())),
             started_by: Some(STARTED_BY.to_owned()),
             launch_type: self.launch_type.map(i32::from),
+            capacity_provider_strategy: self.capacity_provider,
             placement_strategy: self.placement_strategy,
             placement_constraints: self.placement_constraint,
             tags: self.tags,

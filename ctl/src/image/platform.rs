@@ -1,5 +1,6 @@
 //! The CPU architecture that an image is built for.
 
+use berth_proto::capacity::v1::ListCapacityGroupsRequest;
 use berth_proto::ecs::v1::ListContainerInstancesRequest;
 
 use crate::context::Session;
@@ -32,10 +33,21 @@ impl Architecture {
         }
     }
 
-    /// That of the cluster's hosts. If it has both kinds or no hosts, `local` wins, because it needs no emulation.
+    /// That of the cluster's hosts, or of its groups if it has no hosts. Given both or neither, `local` wins, because it needs no emulation.
     pub(super) async fn of_cluster(session: &Session, local: Self) -> Result<Self, Failure> {
         let other = if local == Self::Amd64 { Self::Arm64 } else { Self::Amd64 };
-        Ok(if !local.has_hosts(session).await? && other.has_hosts(session).await? { other } else { local })
+        if local.has_hosts(session).await? {
+            return Ok(local);
+        }
+        if other.has_hosts(session).await? {
+            return Ok(other);
+        }
+        // Older controllers have no groups.
+        let response =
+            session.client.call(ListCapacityGroupsRequest { cluster: session.cluster.clone() }).await;
+        let offered = response.into_iter().flat_map(|it| it.groups).flat_map(|group| group.architectures);
+        let offered: Vec<Self> = offered.filter_map(|name| Self::parse(&name).ok()).collect();
+        Ok(if !offered.contains(&local) && offered.contains(&other) { other } else { local })
     }
 
     async fn has_hosts(self, session: &Session) -> Result<bool, Failure> {

@@ -45,6 +45,7 @@ pub(crate) fn details(cluster: &Cluster) -> Details {
         .field("Running tasks", count(cluster.running_tasks_count))
         .field("Pending tasks", count(cluster.pending_tasks_count))
         .field("Capacity providers", cluster.capacity_providers.join(", "))
+        .field("Default strategy", super::strategy(&cluster.default_capacity_provider_strategy))
         .field("Settings", cluster.settings.iter().map(setting).collect::<Vec<_>>().join(", "))
         .field("Tags", tags(&cluster.tags));
     let statistic = |pair: &berth_proto::ecs::v1::KeyValuePair| format!("{}: {}", pair.name(), pair.value());

@@ -96,6 +96,7 @@ pub(crate) fn details(service: &Service, now_unix_ms: i64) -> Details {
             ),
         )
         .field("Launch type", service.launch_type().aws_name())
+        .field("Capacity providers", super::strategy(&service.capacity_provider_strategy))
         .field("Placement", placement(&service.placement_strategy, &service.placement_constraints))
         .field("Deployment", deployment_rules(service))
         .field("Created", date_time(service.created_at.as_ref()))

@@ -8,6 +8,7 @@ use berth_proto::ecs::v1::{Deployment, DeploymentRolloutState, Service, ServiceE
 use tokio::time::Instant;
 
 use super::POLL;
+use super::machines::Machines;
 use crate::api;
 use crate::context::{Context, Session};
 use crate::failure::Failure;
@@ -102,7 +103,7 @@ async fn follow(
     let session = session.patient();
     let deadline = Instant::now() + timeout;
     let mut progress = Progress::start(&context.output, &format!("waiting for {}", names.join(", ")));
-    let (mut last_event, mut shifts) = (None, Shifts::default());
+    let (mut last_event, mut shifts, mut machines) = (None, Shifts::default(), Machines::default());
     loop {
         let response = api::services(&session, names).await?;
         api::all_found(
@@ -133,7 +134,8 @@ async fn follow(
         }
         let mut lines = Vec::new();
         for service in &response.services {
-            lines.push(line(service) + &shifts.of(&session, service, context.now_unix_ms()).await);
+            let shift = shifts.of(&session, service, context.now_unix_ms()).await;
+            lines.push(line(service) + &shift + machines.of_service(&session, service).await);
         }
         progress.update_all(&lines);
         if Instant::now() >= deadline {

@@ -15,6 +15,7 @@ use crate::progress::Progress;
 use crate::time::unix_ms;
 use crate::view::service::primary;
 use crate::wait::POLL;
+use crate::wait::machines::Machines;
 
 /// A service that may be a job or a server is taken for a server when it has run this long.
 const SETTLED_MS: i64 = 20_000;
@@ -64,8 +65,9 @@ impl<'a> Waiter<'a> {
         let first = deployed::service(&self.session, name).await?.unwrap_or_default();
         let (definition, _) = deployed::definition(&self.session, first.task_definition()).await?;
         let is_checked = definition.container_definitions.iter().any(|one| one.health_check.is_some());
-        let progress = Progress::start(&self.context.output, &format!("waiting for {name} to {goal}"));
-        let mut seen = BTreeSet::new();
+        let waiting = format!("waiting for {name} to {goal}");
+        let mut progress = Progress::start(&self.context.output, &waiting);
+        let (mut seen, mut machines) = (BTreeSet::new(), Machines::default());
         loop {
             let service = deployed::service(&self.session, name).await?.unwrap_or_default();
             let is_current = service.status() == "ACTIVE" && service.task_definition == first.task_definition;
@@ -88,6 +90,7 @@ impl<'a> Waiter<'a> {
             if !is_limited && seen.len().saturating_sub(tasks.len()) >= ATTEMPTS * wanted {
                 return Err(failed(&format!("its tasks keep failing: {}", deployment.last_failure_reason())));
             }
+            progress.update(&(waiting.clone() + machines.of_service(&self.session, &service).await));
             self.pause(&service, goal).await?;
         }
     }

@@ -234,7 +234,8 @@ impl Run<'_> {
         if scaled.is_on() {
             update.desired_count = None;
         }
-        if self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
+        let moves = service::changes_capacity(&request, known);
+        if moves || self.plan.restarted.contains(name) || service::needs_new_deployment(known) {
             update.force_new_deployment = Some(true);
         }
         let updated = session.client.call(update).await?.service;

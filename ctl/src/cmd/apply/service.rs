@@ -122,6 +122,15 @@ pub(super) fn needs_new_deployment(known: &ecs::Service) -> bool {
     has_failed(known) || primary(known).is_some_and(|one| one.completed_count() > 0)
 }
 
+/// Whether a request has another capacity provider strategy. ECS accepts that only with a new deployment.
+pub(super) fn changes_capacity(request: &ecs::CreateServiceRequest, known: &ecs::Service) -> bool {
+    let plain = |items: &[ecs::CapacityProviderStrategyItem]| -> Vec<_> {
+        items.iter().map(|item| (item.capacity_provider.clone(), item.weight(), item.base())).collect()
+    };
+    let wanted = plain(&request.capacity_provider_strategy);
+    !wanted.is_empty() && wanted != plain(&known.capacity_provider_strategy)
+}
+
 /// The update that gives a running service the settings of a request.
 pub(super) fn update(
     request: &ecs::CreateServiceRequest,

@@ -12,6 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::logs::{self, Lines, LogStream, Prefix, Source, Start};
 use crate::names::{short, short_id};
 use crate::progress::Progress;
+use crate::wait::machines::Machines;
 
 /// One task, and somebody who waits for its first line.
 const POLL: Duration = Duration::from_millis(100);
@@ -29,6 +30,7 @@ struct Attendance<'a> {
     id: String,
     lines: Lines,
     progress: Option<Progress>,
+    machines: Machines,
     stream: Option<LogStream>,
     log_is_over: bool,
     interrupts: u32,
@@ -51,6 +53,7 @@ pub(super) async fn attend(
         id: short(task.task_arn()).to_owned(),
         lines: Lines::new(&context.output, prefix, false),
         progress: Some(Progress::start(&context.output, &status_line(task))),
+        machines: Machines::default(),
         stream: None,
         log_is_over: false,
         interrupts: 0,
@@ -145,7 +148,7 @@ impl Attendance<'_> {
             self.progress = None;
             self.stream = Some(self.log(!is_stopped));
         } else if let Some(progress) = self.progress.as_mut().filter(|_| !is_stopped) {
-            progress.update(&status_line(&task));
+            progress.update(&(status_line(&task) + self.machines.of_task(self.session, &task).await));
         }
         Ok(task)
     }

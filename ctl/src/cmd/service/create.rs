@@ -37,7 +37,7 @@ pub(crate) struct Create {
     #[arg(long, conflicts_with = "desired_count")]
     daemon: bool,
     /// The launch type
-    #[arg(long, value_parser = launch_type, value_name = "TYPE")]
+    #[arg(long, value_parser = launch_type, value_name = "TYPE", conflicts_with = "capacity_provider")]
     launch_type: Option<LaunchType>,
     /// A tag, as KEY=VALUE
     #[arg(long = "tag", value_parser = syntax::tag, value_name = "KEY=VALUE")]
@@ -112,6 +112,10 @@ impl Create {
             && request.scheduling_strategy() != SchedulingStrategy::Daemon
         {
             request.desired_count = Some(1);
+        }
+        if !settings.capacity_provider.is_empty() {
+            request.capacity_provider_strategy.clone_from(&settings.capacity_provider);
+            request.launch_type = None;
         }
         if !settings.placement_strategy.is_empty() {
             request.placement_strategy.clone_from(&settings.placement_strategy);

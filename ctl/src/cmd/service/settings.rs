@@ -2,8 +2,9 @@
 
 use berth_proto::AwsName as _;
 use berth_proto::ecs::v1::{
-    AvailabilityZoneRebalancing, CanaryConfiguration, DeploymentCircuitBreaker, DeploymentConfiguration,
-    DeploymentStrategy, LinearConfiguration, PlacementConstraint, PlacementStrategy, PropagateTags,
+    AvailabilityZoneRebalancing, CanaryConfiguration, CapacityProviderStrategyItem, DeploymentCircuitBreaker,
+    DeploymentConfiguration, DeploymentStrategy, LinearConfiguration, PlacementConstraint, PlacementStrategy,
+    PropagateTags,
 };
 use clap::{Args, ValueEnum};
 
@@ -54,6 +55,9 @@ pub(super) struct Settings {
     /// Tag new tasks with aws:ecs:clusterName and aws:ecs:serviceName: true or false
     #[arg(long = "enable-ecs-managed-tags", num_args = 0..=1, default_missing_value = "true", value_name = "BOOLEAN")]
     pub(super) enable_ecs_managed_tags: Option<bool>,
+    /// Capacity provider; repeat it for a strategy [default for a new service: the cluster's default strategy]
+    #[arg(long, value_parser = syntax::capacity_provider, value_name = "NAME[:WEIGHT[:BASE]]")]
+    pub(super) capacity_provider: Vec<CapacityProviderStrategyItem>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order
     #[arg(long, value_parser = syntax::placement_strategy, value_name = "STRATEGY")]
     pub(super) placement_strategy: Vec<PlacementStrategy>,

@@ -1,7 +1,8 @@
 //! `berth service update`.
 
 use berth_proto::ecs::v1::{
-    LoadBalancerList, PlacementConstraintList, PlacementStrategyList, UpdateServiceRequest,
+    CapacityProviderStrategyItemList, LoadBalancerList, PlacementConstraintList, PlacementStrategyList,
+    UpdateServiceRequest,
 };
 use clap::{ArgGroup, Args};
 
@@ -20,7 +21,7 @@ use crate::wait::WaitArgs;
         "task_definition", "desired_count", "minimum_healthy_percent", "maximum_percent", "circuit_breaker", "strategy", "bake_time",
         "health_check_grace_period", "availability_zone_rebalancing", "enable_execute_command", "placement_strategy",
         "placement_constraint", "propagate_tags", "enable_ecs_managed_tags", "subnets", "security_groups", "file",
-        "force_new_deployment",
+        "force_new_deployment", "capacity_provider",
     ])),
     override_usage = "berth service update <NAME> <OPTIONS>...",
     after_help = "\
@@ -99,6 +100,12 @@ impl Update {
         request.availability_zone_rebalancing =
             settings.availability_zone_rebalancing.map(i32::from).or(request.availability_zone_rebalancing);
         if self.force_new_deployment {
+            request.force_new_deployment = Some(true);
+        }
+        if !settings.capacity_provider.is_empty() {
+            let items = std::mem::take(&mut settings.capacity_provider);
+            request.capacity_provider_strategy = Some(CapacityProviderStrategyItemList { items });
+            // ECS accepts another strategy only with a new deployment.
             request.force_new_deployment = Some(true);
         }
         if !settings.placement_strategy.is_empty() {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_proto::ecs::v1::{
-    ContainerDefinition, ContainerOverride, Failure as Unplaced, KeyValuePair, LaunchType,
-    PlacementConstraint, PlacementStrategy, QueueOptions, RunTaskRequest, RunTaskResponse, StartTaskRequest,
-    Tag, TaskDefinition, TaskOverride,
+    CapacityProviderStrategyItem, ContainerDefinition, ContainerOverride, Failure as Unplaced, KeyValuePair,
+    LaunchType, PlacementConstraint, PlacementStrategy, QueueOptions, RunTaskRequest, RunTaskResponse,
+    StartTaskRequest, Tag, TaskDefinition, TaskOverride,
 };
 use clap::Args;
 
@@ -76,6 +76,9 @@ pub(crate) struct Run {
     /// The launch type
     #[arg(long, value_parser = super::launch_type, value_name = "TYPE")]
     launch_type: Option<LaunchType>,
+    /// Capacity provider; repeat it for a strategy [default: the cluster's default strategy]
+    #[arg(long, value_parser = syntax::capacity_provider, value_name = "NAME[:WEIGHT[:BASE]]", conflicts_with = "launch_type")]
+    capacity_provider: Vec<CapacityProviderStrategyItem>,
     /// spread=zone, spread=FIELD, binpack=cpu, binpack=memory or random; several are applied in order
     #[arg(long, value_parser = syntax::placement_strategy, value_name = "STRATEGY")]
     placement_strategy: Vec<PlacementStrategy>,
@@ -197,6 +200,7 @@ impl Run {
                 group: self.group.clone(),
                 started_by: self.started_by.clone(),
                 launch_type: self.launch_type.map(i32::from),
+                capacity_provider_strategy: self.capacity_provider.clone(),
                 placement_strategy: self.placement_strategy.clone(),
                 placement_constraints: self.placement_constraint.clone(),
                 tags: self.tags.clone(),
@@ -259,7 +263,7 @@ pub(crate) fn placed(unplaced: &[Unplaced]) -> Result<(), Failure> {
             "no instance has the attributes that the task needs: `berth instance describe ID` shows them"
         }
         "EMPTY CAPACITY PROVIDER" | "NO CONTAINER INSTANCES" => {
-            "the cluster has no container instances: start `berth-agent` on a host"
+            "the cluster has no container instances: start `berth-agent` on a host, or run `berth capacity create`"
         }
         _ => "`berth instance list` shows the hosts of the cluster",
     };

@@ -1,0 +1,246 @@
+//! `berth capacity create`: a launch template, a group, a capacity provider and its association, in this order.
+//!
+//! Parts that exist are skipped. If a request is rejected, the parts that this run created are deleted again.
+
+use std::time::Duration;
+
+use berth_proto::asg::v1 as asg;
+use berth_proto::capacity::v1 as pb;
+use berth_proto::ecs::v1 as ecs;
+use clap::Args;
+
+use super::provider::{self, Association};
+use super::settings::{self, DRIVER_TAG, FARGATE_TAG, Settings};
+use super::{delete, template};
+use crate::context::{Context, Session};
+use crate::failure::{Exit, Failure};
+use crate::wait::WaitArgs;
+
+/// The name of its launch template has a prefix, and at most 128 characters.
+const NAME_LENGTH: usize = 100;
+/// How long an undo waits for the machines that a new group has already started.
+const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Create a group with its launch template and capacity provider
+#[derive(Debug, Args)]
+#[command(after_help = "\
+In a cluster without hosts, groups or a default strategy, all tasks use the new group. Elsewhere, select it with
+`--capacity-provider NAME`, or add --default and --fargate. If the command is interrupted, run it again.
+
+Examples:
+  berth capacity create workers --max 4
+  berth capacity create gpu --max 2 --driver rack --shape gpu-large --idle 30m
+  berth capacity create web --min 2 --max 20 --zone a,b --target-capacity 80 --default --wait")]
+pub(crate) struct Create {
+    /// Name of the group and its capacity provider: letters, digits, - and _
+    #[arg(value_parser = name)]
+    name: String,
+    /// Maximum number of machines
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(0..))]
+    max: i32,
+    /// Machine driver [default: the default driver]
+    #[arg(long, value_name = "NAME")]
+    driver: Option<String>,
+    #[command(flatten)]
+    settings: Settings,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// What this run has created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Template,
+    Group,
+    Provider,
+}
+
+// === impl Create ===
+
+impl Create {
+    pub(super) async fn run(self, context: &Context, session: &Session) -> Result<(), Failure> {
+        if self.settings.min.is_some_and(|min| min > self.max) {
+            return Err(Failure::usage("--min must not be greater than --max"));
+        }
+        let mut created = Vec::new();
+        if let Err(failure) = self.create(context, session, &mut created).await {
+            return Err(self.undo(context, session, created, failure).await);
+        }
+        if self.wait.wait {
+            super::until_stable(context, session, &self.name, self.wait.timeout).await?;
+        }
+        super::show(context, session, &self.name).await
+    }
+
+    async fn create(
+        &self,
+        context: &Context,
+        session: &Session,
+        created: &mut Vec<Part>,
+    ) -> Result<(), Failure> {
+        let name = self.name.as_str();
+        // The cluster is read first, so that a machine that joins meanwhile is not counted as another host.
+        let cluster = provider::cluster(session).await?;
+        let known = super::describe(session, name).await?;
+        let is_first = self.is_first_capacity(session, &cluster, &known.machines).await?;
+        match &known.group {
+            Some(group) => self.check_same(group, cluster.cluster_name())?,
+            None => self.create_group(session, cluster.cluster_name(), is_first, created).await?,
+        }
+        let (group, _) = super::existing(session, name).await?;
+        if group.provider.is_none() {
+            provider::create(session, name, &group.arn, self.settings.target_capacity.unwrap_or(100)).await?;
+            created.push(Part::Provider);
+        }
+        let provider =
+            group.provider.unwrap_or_else(|| pb::Provider { name: name.to_owned(), ..Default::default() });
+        if !provider.cluster.is_empty() && created.is_empty() {
+            context.output.note(&format!("Group {name} already exists."));
+            return Ok(());
+        }
+        let is_default = self.settings.default.unwrap_or(is_first);
+        let association = if is_default { Association::Default } else { Association::Plain };
+        provider::associate(session, &provider.name, association).await?;
+        let usage = usage(&provider.name, is_default, group.backs_fargate);
+        context.output.note(&format!("Created group {name} in cluster {}. {usage}", cluster.cluster_name()));
+        Ok(())
+    }
+
+    /// Whether the cluster has nothing else to run tasks on. Then using the group by default moves no task.
+    async fn is_first_capacity(
+        &self,
+        session: &Session,
+        cluster: &ecs::Cluster,
+        own: &[pb::Machine],
+    ) -> Result<bool, Failure> {
+        let joined = own.iter().filter(|machine| !machine.container_instance_arn.is_empty()).count();
+        let hosts = usize::try_from(cluster.registered_container_instances_count()).unwrap_or(0);
+        if hosts > joined || !cluster.default_capacity_provider_strategy.is_empty() {
+            return Ok(false);
+        }
+        let request = pb::ListCapacityGroupsRequest { cluster: session.cluster.clone() };
+        Ok(session.client.call(request).await?.groups.iter().all(|group| group.name == self.name))
+    }
+
+    fn check_same(&self, group: &pb::Group, cluster: &str) -> Result<(), Failure> {
+        let name = &self.name;
+        let exists = |how: String| Failure::refused(format!("group {name} already exists {how}"));
+        if group.status == "DELETING" {
+            return Err(exists("and is being deleted".to_owned())
+                .hint(format!("`berth capacity delete {name}` waits until it is gone")));
+        }
+        if group.launch_template.as_ref().is_none_or(|own| own.name != template::name(name)) {
+            return Err(exists("and was not created by this command".to_owned()).hint("choose another name"));
+        }
+        if group.cluster != cluster {
+            return Err(exists(format!("in cluster {}", group.cluster)).hint("choose another name"));
+        }
+        let mut differences = self.settings.differences(group);
+        differences.extend((self.max.unsigned_abs() != group.max_size).then_some("--max"));
+        differences
+            .extend(self.driver.as_ref().filter(|driver| **driver != group.driver).map(|_| "--driver"));
+        if differences.is_empty() {
+            return Ok(());
+        }
+        Err(exists(format!("with other settings: {}", differences.join(", ")))
+            .hint(format!("change it with `berth capacity update {name}`")))
+    }
+
+    async fn create_group(
+        &self,
+        session: &Session,
+        cluster: &str,
+        is_first: bool,
+        created: &mut Vec<Part>,
+    ) -> Result<(), Failure> {
+        let driver = settings::driver(session, self.driver.as_deref()).await?;
+        if template::put(session, &self.name, cluster, self.settings.image_id(&driver)?).await? {
+            created.push(Part::Template);
+        }
+        let template = asg::LaunchTemplateSpecification {
+            launch_template_id: None,
+            launch_template_name: Some(template::name(&self.name)),
+            version: Some(template::LATEST.to_owned()),
+        };
+        let mut tags = self.settings.tags();
+        tags.insert(DRIVER_TAG, driver.name);
+        tags.entry(FARGATE_TAG).or_insert_with(|| is_first.to_string());
+        let mixed_instances_policy = self.settings.mixed_policy(&template);
+        let request = asg::CreateAutoScalingGroupRequest {
+            auto_scaling_group_name: Some(self.name.clone()),
+            launch_template: mixed_instances_policy.is_none().then_some(template),
+            mixed_instances_policy,
+            min_size: Some(self.settings.min.unwrap_or(0)),
+            max_size: Some(self.max),
+            availability_zones: self.settings.zones.clone(),
+            tags: settings::group_tags(&self.name, tags),
+            ..Default::default()
+        };
+        session.client.call(request).await?;
+        created.push(Part::Group);
+        Ok(())
+    }
+
+    /// Returns the failure, with what is left if not everything could be deleted.
+    async fn undo(
+        &self,
+        context: &Context,
+        session: &Session,
+        mut created: Vec<Part>,
+        failure: Failure,
+    ) -> Failure {
+        let name = self.name.as_str();
+        // After any other failure the request may have taken effect.
+        let is_rejected = failure.exit == Exit::Refused;
+        while let Some(part) = created.last().filter(|_| is_rejected) {
+            let deleted = match part {
+                Part::Provider => provider::delete(session, name).await,
+                Part::Group => delete::group(context, session, name, UNDO_TIMEOUT).await,
+                Part::Template => template::delete(session, name).await,
+            };
+            if let Err(second) = deleted {
+                context.output.note(&format!("What was created could not be deleted: {second}"));
+                break;
+            }
+            created.pop();
+        }
+        if created.is_empty() {
+            return failure;
+        }
+        let part = |part: &Part| match part {
+            Part::Template => format!("launch template {}", template::name(name)),
+            Part::Group => format!("group {name}"),
+            Part::Provider => format!("capacity provider {name}"),
+        };
+        let left = created.iter().map(part).collect::<Vec<_>>().join(", ");
+        failure.hint(format!(
+            "created so far: {left}. Run the command again to finish, or `berth capacity delete {name}` to undo it"
+        ))
+    }
+}
+
+/// Which tasks will use a new group.
+fn usage(provider: &str, is_default: bool, backs_fargate: bool) -> String {
+    match (is_default, backs_fargate) {
+        (true, true) => "It grows for all new tasks.".to_owned(),
+        (true, false) => {
+            "It grows for new tasks, except Fargate tasks such as those of `berth up`.".to_owned()
+        }
+        (false, true) => {
+            format!("It grows for Fargate tasks, and for tasks with `--capacity-provider {provider}`.")
+        }
+        (false, false) => format!("It grows for tasks with `--capacity-provider {provider}`."),
+    }
+}
+
+/// A name that is valid for all four parts. Source: ECS API, CreateCapacityProvider.
+fn name(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    if !(1..=NAME_LENGTH).contains(&text.len()) || !text.bytes().all(is_allowed) {
+        return Err(format!("use up to {NAME_LENGTH} letters, digits, - and _"));
+    }
+    if ["aws", "ecs", "fargate"].iter().any(|prefix| text.to_lowercase().starts_with(prefix)) {
+        return Err("the name of a capacity provider cannot begin with aws, ecs or fargate".to_owned());
+    }
+    Ok(text.to_owned())
+}

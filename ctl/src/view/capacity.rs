@@ -1,0 +1,291 @@
+//! Groups, machines and drivers as tables and text.
+
+use berth_proto::capacity::v1 as pb;
+
+use crate::details::Details;
+use crate::names::short_id;
+use crate::table::{Cell, Keep, Table, Tone};
+use crate::time::{age, date_time};
+
+/// Activities in a group's description.
+const RECENT_ACTIVITIES: usize = 5;
+
+pub(crate) fn table(groups: &[pb::Group], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("GROUP", Keep::Always),
+        ("STATUS", Keep::Always),
+        ("CLUSTER", Keep::IfRoom(3)),
+        ("DRIVER", Keep::IfRoom(4)),
+        ("MACHINES", Keep::Always),
+        ("MIN", Keep::IfRoom(2)),
+        ("MAX", Keep::Always),
+        ("WAITING", Keep::IfRoom(2)),
+        ("SHAPES", Keep::Wide),
+        ("ZONES", Keep::Wide),
+        ("AGE", Keep::IfRoom(5)),
+        ("PROBLEM", Keep::Sentence(1)),
+    ]);
+    for group in groups {
+        table.row([
+            group.name.as_str().into(),
+            status(&group.status),
+            group.cluster.as_str().into(),
+            group.driver.as_str().into(),
+            format!("{}/{}", group.in_service_count, group.desired_capacity).into(),
+            group.min_size.to_string().into(),
+            group.max_size.to_string().into(),
+            group.waiting_tasks.to_string().into(),
+            group.instance_types.join(",").into(),
+            group.zones.join(",").into(),
+            age(group.created_at.as_ref(), now_unix_ms).into(),
+            Cell::toned(one_line(&group.problem), Tone::Bad),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn details(
+    group: &pb::Group,
+    all: &pb::DescribeCapacityGroupResponse,
+    now_unix_ms: i64,
+) -> Details {
+    let explanation = all.explanation.clone().unwrap_or_default();
+    let template = |own: &pb::LaunchTemplate| format!("{}, version {}", own.name, own.version_number);
+    let timer = |(tag, value): (&String, &String)| {
+        let name = tag.trim_start_matches("berth:").trim_end_matches("-seconds");
+        format!("{name} {value}{}", if value == "off" { "" } else { "s" })
+    };
+    let mut details = Details::new();
+    details
+        .field("Group", &group.name)
+        .field("Status", &group.status)
+        .field("Problem", one_line(&group.problem))
+        .field("Cluster", &group.cluster)
+        .field("Size", format!("{} (min {}, max {})", size(group), group.min_size, group.max_size))
+        .field("Waiting tasks", group.waiting_tasks.to_string())
+        .field("Capacity provider", group.provider.as_ref().map_or_else(|| "none".to_owned(), provider))
+        .field("Grows for Fargate", if group.backs_fargate { "yes" } else { "no" })
+        .field("Driver", &group.driver)
+        .field("Shapes", group.instance_types.join(", "))
+        .field("Image", &group.image)
+        .field("Zones", group.zones.join(", "))
+        .optional("Launch template", group.launch_template.as_ref().map(template))
+        .field("Timers", group.settings.iter().map(timer).collect::<Vec<_>>().join(", "))
+        .field("Suspended", group.suspended_processes.join(", "))
+        .optional("Instance refresh", all.refresh.as_ref().map(refresh))
+        .field("Created", date_time(group.created_at.as_ref()))
+        .lines("Why not larger", explanation.not_larger.iter().map(|line| one_line(line)).collect())
+        .lines("Why not smaller", explanation.not_smaller.iter().map(|line| one_line(line)).collect())
+        .table("Machines", machines(&all.machines, now_unix_ms))
+        .table(
+            "Recent activities",
+            activities(&all.activities[..all.activities.len().min(RECENT_ACTIVITIES)], now_unix_ms),
+        );
+    details
+}
+
+pub(crate) fn activities(activities: &[pb::Activity], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("AGE", Keep::Always),
+        ("ACTIVITY", Keep::Always),
+        ("MACHINE", Keep::Always),
+        ("ZONE", Keep::IfRoom(2)),
+        ("STATUS", Keep::Always),
+        ("CAUSE", Keep::Sentence(1)),
+    ]);
+    for activity in activities {
+        table.row([
+            age(activity.started_at.as_ref(), now_unix_ms).into(),
+            activity.r#type.to_lowercase().into(),
+            activity.machine.as_str().into(),
+            activity.zone.as_str().into(),
+            status(&activity.status),
+            one_line(&format!("{} {}", activity.cause, activity.message)).into(),
+        ]);
+    }
+    table
+}
+
+pub(crate) fn driver(driver: &pb::Driver, now_unix_ms: i64) -> Details {
+    let orphan = |one: &pb::Orphan| {
+        format!("{}, first seen {} ago", one.id, age(one.first_seen_at.as_ref(), now_unix_ms))
+    };
+    let types = driver.instance_types.iter().map(|(name, shape)| format!("{name}={shape}"));
+    let mut details = Details::new();
+    details
+        .field("Driver", format!("{}{}", driver.name, if driver.is_default { " (default)" } else { "" }))
+        .field("Kind", &driver.kind)
+        .field("Problem", one_line(&driver.problem))
+        .field("Images", driver.images.iter().map(|image| image.name.as_str()).collect::<Vec<_>>().join(", "))
+        .field("Instance types", types.collect::<Vec<_>>().join(", "))
+        .field("Runs user data", if driver.runs_user_data { "yes" } else { "no" })
+        .table("Shapes", shapes(&driver.shapes))
+        .lines("Machines that belong to no group", driver.orphans.iter().map(orphan).collect());
+    details
+}
+
+/// Such as `workers: 1/3 in service, 2 starting`.
+pub(crate) fn progress(group: &pb::Group) -> String {
+    let problem =
+        if group.problem.is_empty() { String::new() } else { format!(". {}", one_line(&group.problem)) };
+    format!("{}: {}{problem}", group.name, size(group))
+}
+
+/// What a group does about its waiting tasks, for the output of a command that waits for tasks.
+pub(crate) fn growth(group: &pb::Group) -> Option<String> {
+    let name = &group.name;
+    if group.waiting_tasks == 0 {
+        None
+    } else if !group.problem.is_empty() {
+        Some(format!("group {name}: {}", one_line(&group.problem)))
+    } else if group.starting_count > 0 {
+        Some(format!("group {name} is starting {}", plural(group.starting_count, "machine")))
+    } else {
+        let is_full = group.in_service_count >= group.max_size;
+        is_full.then(|| format!("group {name} is at its maximum of {}", plural(group.max_size, "machine")))
+    }
+}
+
+/// Such as `InProgress, 1 of 4 machines replaced`.
+pub(crate) fn refresh(refresh: &pb::Refresh) -> String {
+    let replaced = refresh.total.saturating_sub(refresh.remaining);
+    let text = format!("{}, {replaced} of {} replaced", refresh.status, plural(refresh.total, "machine"));
+    if refresh.reason.is_empty() { text } else { format!("{text}. {}", one_line(&refresh.reason)) }
+}
+
+pub(crate) fn plural(count: u32, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn size(group: &pb::Group) -> String {
+    let mut text = format!("{}/{} in service", group.in_service_count, group.desired_capacity);
+    for (count, state) in [(group.starting_count, "starting"), (group.removing_count, "being removed")] {
+        if count > 0 {
+            text.push_str(&format!(", {count} {state}"));
+        }
+    }
+    text
+}
+
+fn provider(provider: &pb::Provider) -> String {
+    let target = format!("target capacity {}%", provider.target_capacity);
+    let parts = [
+        (true, provider.name.as_str()),
+        (provider.cluster.is_empty(), "not associated with a cluster"),
+        (provider.is_default, "in the cluster's default strategy"),
+        (provider.managed_scaling, target.as_str()),
+        (!provider.managed_scaling, "no managed scaling"),
+        (provider.managed_termination_protection, "termination protection"),
+    ];
+    parts.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect::<Vec<_>>().join(", ")
+}
+
+fn machines(machines: &[pb::Machine], now_unix_ms: i64) -> Table {
+    let mut table = Table::new(&[
+        ("MACHINE", Keep::Always),
+        ("PHASE", Keep::Always),
+        ("INSTANCE", Keep::IfRoom(2)),
+        ("SHAPE", Keep::IfRoom(3)),
+        ("ZONE", Keep::IfRoom(4)),
+        ("TASKS", Keep::Always),
+        ("ADDRESS", Keep::Wide),
+        ("DRIVER ID", Keep::Wide),
+        ("VERSION", Keep::Wide),
+        ("AGE", Keep::IfRoom(5)),
+        ("NOTE", Keep::Sentence(1)),
+    ]);
+    for machine in machines {
+        let is_disconnected = machine.phase == "IN_SERVICE" && !machine.agent_connected;
+        let note = [
+            machine.removal_reason.as_str(),
+            machine.pinned_by.as_str(),
+            if is_disconnected { "Its agent is not connected." } else { "" },
+            if machine.protected_from_scale_in { "Protected from scale-in." } else { "" },
+        ];
+        table.row([
+            machine.id.as_str().into(),
+            status(&machine.phase),
+            short_id(&machine.container_instance_arn).into(),
+            machine.instance_type.as_str().into(),
+            machine.zone.as_str().into(),
+            machine.task_count.to_string().into(),
+            machine.address.as_str().into(),
+            one_line(&machine.driver_id).into(),
+            machine.template_version.to_string().into(),
+            age(machine.created_at.as_ref(), now_unix_ms).into(),
+            one_line(&note.join(" ")).into(),
+        ]);
+    }
+    table
+}
+
+fn shapes(shapes: &[pb::Shape]) -> Table {
+    let mut table = Table::new(&[
+        ("SHAPE", Keep::Always),
+        ("VCPUS", Keep::Always),
+        ("MEMORY", Keep::Always),
+        ("DISK", Keep::IfRoom(4)),
+        ("GPUS", Keep::IfRoom(3)),
+        ("ARCH", Keep::IfRoom(2)),
+        ("MAX", Keep::IfRoom(1)),
+        ("PRICE", Keep::IfRoom(5)),
+        ("ZONES", Keep::IfRoom(1)),
+    ]);
+    for shape in shapes {
+        table.row([
+            shape.name.as_str().into(),
+            format!("{}", (f64::from(shape.cpu_units) / 10.24).round() / 100.0).into(),
+            format!("{} MiB", shape.memory_mib).into(),
+            if shape.disk_gib == 0 { String::new() } else { format!("{} GiB", shape.disk_gib) }.into(),
+            shape.gpus.to_string().into(),
+            shape.architecture.as_str().into(),
+            shape.max.map(|max| max.to_string()).unwrap_or_default().into(),
+            shape.price.map(|price| price.to_string()).unwrap_or_default().into(),
+            if shape.zones.is_empty() { "any".to_owned() } else { shape.zones.join(",") }.into(),
+        ]);
+    }
+    table
+}
+
+fn status(text: &str) -> Cell {
+    let tone = match text {
+        "ACTIVE" | "IN_SERVICE" | "Successful" => Tone::Good,
+        "Failed" => Tone::Bad,
+        "Cancelled" => Tone::Quiet,
+        _ => Tone::Busy,
+    };
+    Cell::toned(text, tone)
+}
+
+/// Drivers' messages and machines' console output may have line breaks and escape sequences.
+fn one_line(text: &str) -> String {
+    let words = text.split(|char: char| char.is_whitespace() || char.is_control());
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_says_what_the_group_does_about_its_tasks() {
+        let group = |waiting_tasks, starting_count, in_service_count, problem: &str| pb::Group {
+            name: "pool".to_owned(),
+            max_size: 2,
+            waiting_tasks,
+            starting_count,
+            in_service_count,
+            problem: problem.to_owned(),
+            ..Default::default()
+        };
+        for (group, expected) in [
+            (group(0, 1, 0, ""), None),
+            (group(3, 0, 1, ""), None),
+            (group(3, 1, 0, ""), Some("group pool is starting 1 machine")),
+            (group(3, 0, 2, ""), Some("group pool is at its maximum of 2 machines")),
+            (group(3, 1, 0, "Quota\n\u{1b}[2Jreached."), Some("group pool: Quota [2Jreached.")),
+        ] {
+            assert_eq!(growth(&group).as_deref(), expected);
+        }
+    }
+}
