@@ -1,0 +1,81 @@
+//! Lifecycle hooks, warm pools, load balancers and notifications of groups. Berth has none, but Terraform lists them.
+
+use berth_model::autoscaling::validate::{bounds, find};
+use berth_proto::asg::v1 as pb;
+use berth_proto::asg::v1::attachments_server::Attachments;
+use tonic::Request;
+
+use crate::api::handlers::{Answer, Handlers};
+
+impl Attachments for Handlers {
+    async fn describe_lifecycle_hooks(
+        &self,
+        request: Request<pb::DescribeLifecycleHooksRequest>,
+    ) -> Answer<pb::DescribeLifecycleHooksResponse> {
+        let response = self.read(request, |request, view| {
+            find(request.auto_scaling_group_name(), view)?;
+            Ok(pb::DescribeLifecycleHooksResponse::default())
+        });
+        response.await
+    }
+
+    async fn describe_warm_pool(
+        &self,
+        request: Request<pb::DescribeWarmPoolRequest>,
+    ) -> Answer<pb::DescribeWarmPoolResponse> {
+        let response = self.read(request, |request, view| {
+            bounds(request.next_token.as_deref(), request.max_records)?;
+            find(request.auto_scaling_group_name(), view)?;
+            Ok(pb::DescribeWarmPoolResponse::default())
+        });
+        response.await
+    }
+
+    async fn describe_traffic_sources(
+        &self,
+        request: Request<pb::DescribeTrafficSourcesRequest>,
+    ) -> Answer<pb::DescribeTrafficSourcesResponse> {
+        let response = self.read(request, |request, view| {
+            bounds(request.next_token.as_deref(), request.max_records)?;
+            find(request.auto_scaling_group_name(), view)?;
+            Ok(pb::DescribeTrafficSourcesResponse::default())
+        });
+        response.await
+    }
+
+    async fn describe_load_balancers(
+        &self,
+        request: Request<pb::DescribeLoadBalancersRequest>,
+    ) -> Answer<pb::DescribeLoadBalancersResponse> {
+        let response = self.read(request, |request, view| {
+            bounds(request.next_token.as_deref(), request.max_records)?;
+            find(request.auto_scaling_group_name(), view)?;
+            Ok(pb::DescribeLoadBalancersResponse::default())
+        });
+        response.await
+    }
+
+    async fn describe_load_balancer_target_groups(
+        &self,
+        request: Request<pb::DescribeLoadBalancerTargetGroupsRequest>,
+    ) -> Answer<pb::DescribeLoadBalancerTargetGroupsResponse> {
+        let response = self.read(request, |request, view| {
+            bounds(request.next_token.as_deref(), request.max_records)?;
+            find(request.auto_scaling_group_name(), view)?;
+            Ok(pb::DescribeLoadBalancerTargetGroupsResponse::default())
+        });
+        response.await
+    }
+
+    async fn describe_notification_configurations(
+        &self,
+        request: Request<pb::DescribeNotificationConfigurationsRequest>,
+    ) -> Answer<pb::DescribeNotificationConfigurationsResponse> {
+        let response = self.read(request, |request, view| {
+            bounds(request.next_token.as_deref(), request.max_records)?;
+            request.auto_scaling_group_names.iter().try_for_each(|name| find(name, view).map(drop))?;
+            Ok(pb::DescribeNotificationConfigurationsResponse::default())
+        });
+        response.await
+    }
+}

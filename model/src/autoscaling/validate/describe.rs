@@ -1,0 +1,148 @@
+//! The lists of groups, instances, tags, activities and refreshes: filters and pages. Unknown names and ids match nothing.
+
+use berth_proto::asg::v1 as pb;
+use chrono::{DateTime, NaiveDateTime};
+
+use super::{bounds, find, one_of};
+use crate::autoscaling::group::GroupTag;
+use crate::autoscaling::{Activity, Group, Machine, Refresh};
+use crate::core::error::ApiError;
+use crate::core::page::{MAX_RESULTS, Order};
+use crate::core::time::Timestamp;
+use crate::state::State;
+use crate::validate::Listed;
+
+/// Names or ids of a request, and the values of all its filters.
+const SELECTORS: usize = 100;
+
+const FROM: &str = "StartTimeLowerBound";
+const UNTIL: &str = "StartTimeUpperBound";
+
+/// `DescribeAutoScalingGroups`.
+pub fn groups<'a>(request: &pb::DescribeAutoScalingGroupsRequest, view: &'a State) -> Listed<&'a Group> {
+    let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
+    let is_named = selector("AutoScalingGroupNames", &request.auto_scaling_group_names)?;
+    let general = request.filters.iter().filter(|filter| !filter.name().starts_with("tag:"));
+    check_filters(&request.filters, general, &["tag-key", "tag-value", "tag:KEY"])?;
+    let passes = |group: &Group, filter: &pb::Filter| match filter.name().strip_prefix("tag:") {
+        Some(key) => group.tags.get(key).is_some_and(|tag| allows(filter, &tag.value)),
+        None if filter.name() == "tag-key" => group.tags.keys().any(|key| allows(filter, key)),
+        None => group.tags.values().any(|tag| allows(filter, &tag.value)),
+    };
+    let groups = view.asg().groups().map(AsRef::as_ref).filter(|group: &&Group| {
+        is_named(&group.name) && request.filters.iter().all(|filter| passes(group, filter))
+    });
+    Ok(bounds.cut(groups, Order::Ascending, |group| group.name.clone()))
+}
+
+/// `DescribeAutoScalingInstances`.
+pub fn instances<'a>(
+    request: &pb::DescribeAutoScalingInstancesRequest,
+    view: &'a State,
+) -> Listed<&'a Machine> {
+    let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
+    let is_named = selector("InstanceIds", &request.instance_ids)?;
+    let machines =
+        view.asg().machines().map(AsRef::as_ref).filter(|machine: &&Machine| is_named(&machine.id));
+    Ok(bounds.cut(machines, Order::Ascending, |machine| machine.id.clone()))
+}
+
+/// `DescribeTags`: the group's name, the key and the tag.
+pub fn tags<'a>(
+    request: &pb::DescribeTagsRequest,
+    view: &'a State,
+) -> Listed<(&'a str, &'a str, &'a GroupTag)> {
+    let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
+    let names = ["auto-scaling-group", "key", "value", "propagate-at-launch"];
+    check_filters(&request.filters, request.filters.iter(), &names)?;
+    let all = view
+        .asg()
+        .groups()
+        .flat_map(|group| group.tags.iter().map(move |(key, tag)| (group.name.as_str(), key.as_str(), tag)));
+    let tags = all.filter(|(group, key, tag)| {
+        request.filters.iter().all(|filter| match filter.name() {
+            "auto-scaling-group" => allows(filter, group),
+            "key" => allows(filter, key),
+            "value" => allows(filter, &tag.value),
+            _ => allows(filter, if tag.propagates { "true" } else { "false" }),
+        })
+    });
+    // A group's name has no space.
+    Ok(bounds.cut(tags, Order::Ascending, |(group, key, _)| format!("{group} {key}")))
+}
+
+/// `DescribeScalingActivities`, newest first.
+pub fn activities<'a>(
+    request: &pb::DescribeScalingActivitiesRequest,
+    view: &'a State,
+) -> Listed<(&'a Group, &'a Activity)> {
+    let bounds = bounds(request.next_token.as_deref(), request.max_records.or(Some(MAX_RESULTS)))?;
+    let is_named = selector("ActivityIds", &request.activity_ids)?;
+    check_filters(&request.filters, request.filters.iter(), &[FROM, UNTIL, "Status"])?;
+    let named = |name: &'static str| request.filters.iter().filter(move |filter| filter.name() == name);
+    let times = |name| named(name).flat_map(|filter| &filter.values).map(|text| time(text));
+    let from = times(FROM).collect::<Result<Vec<_>, _>>()?.into_iter().min();
+    let until = times(UNTIL).collect::<Result<Vec<_>, _>>()?.into_iter().max();
+    let groups = match request.auto_scaling_group_name.as_deref() {
+        Some(name) => vec![find(name, view)?],
+        None => view.asg().groups().map(AsRef::as_ref).collect(),
+    };
+    let all =
+        groups.into_iter().flat_map(|group| view.asg().activities(&group.name).map(move |it| (group, it)));
+    let activities = all.filter(|(_, activity)| {
+        is_named(&activity.id)
+            && from.is_none_or(|from| from <= activity.started_at)
+            && until.is_none_or(|until| activity.started_at <= until)
+            && named("Status").all(|filter| allows(filter, activity.status.as_str()))
+    });
+    Ok(bounds.cut(activities, Order::Descending, |(_, activity)| by_time(activity.started_at, &activity.id)))
+}
+
+/// `DescribeInstanceRefreshes`, newest first.
+pub fn refreshes<'a>(request: &pb::DescribeInstanceRefreshesRequest, view: &'a State) -> Listed<&'a Refresh> {
+    let bounds = bounds(request.next_token.as_deref(), request.max_records)?;
+    let is_named = selector("InstanceRefreshIds", &request.instance_refresh_ids)?;
+    let group = find(request.auto_scaling_group_name(), view)?;
+    let refreshes = view.asg().refreshes(&group.name).filter(|refresh| is_named(&refresh.id));
+    Ok(bounds.cut(refreshes, Order::Descending, |refresh| by_time(refresh.started_at, &refresh.id)))
+}
+
+fn by_time(time: Timestamp, id: &str) -> String {
+    format!("{:020} {id}", time.unix_ms())
+}
+
+/// Whether a name is in the list. An empty list selects everything.
+fn selector<'a>(field: &str, names: &'a [String]) -> Result<impl Fn(&str) -> bool + use<'a>, ApiError> {
+    check_count(field, names.len())?;
+    Ok(move |name: &str| names.is_empty() || names.iter().any(|listed| listed == name))
+}
+
+/// Checks the size of all filters, and the names of some.
+fn check_filters<'a>(
+    all: &[pb::Filter],
+    mut named: impl Iterator<Item = &'a pb::Filter>,
+    names: &[&str],
+) -> Result<(), ApiError> {
+    check_count("Filters", all.iter().map(|filter| filter.values.len().max(1)).sum())?;
+    named.try_for_each(|filter| one_of("The name of a filter", filter.name(), names))
+}
+
+fn check_count(field: &str, count: usize) -> Result<(), ApiError> {
+    if count > SELECTORS {
+        return Err(ApiError::invalid(format!("{field} can have at most {SELECTORS} values, got {count}.")));
+    }
+    Ok(())
+}
+
+fn allows(filter: &pb::Filter, value: &str) -> bool {
+    filter.values.is_empty() || filter.values.iter().any(|listed| listed == value)
+}
+
+/// ISO 8601. Without an offset it is UTC.
+fn time(text: &str) -> Result<Timestamp, ApiError> {
+    let with_offset = DateTime::parse_from_rfc3339(text).map(|time| time.naive_utc());
+    match with_offset.or_else(|_| text.parse::<NaiveDateTime>()) {
+        Ok(time) => Ok(Timestamp::from_unix_ms(time.and_utc().timestamp_millis())),
+        Err(_) => Err(ApiError::invalid(format!("'{text:.64}' is not a time such as 2030-01-18T08:15:00Z."))),
+    }
+}

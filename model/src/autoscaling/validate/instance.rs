@@ -1,0 +1,147 @@
+//! Protecting, replacing and terminating single instances of a group.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use berth_proto::asg::v1 as pb;
+
+use super::{check_removable, find, one_of, required};
+use crate::autoscaling::machine::Cause;
+use crate::autoscaling::{Command, Group, Machine, Retire};
+use crate::core::error::ApiError;
+use crate::state::State;
+use crate::validate::{Admission, Decided, check_names};
+
+/// Source: EC2 Auto Scaling API, `SetInstanceProtection`.
+const PROTECTED_PER_CALL: usize = 50;
+/// Source: EC2 Auto Scaling API, `TerminateInstanceInAutoScalingGroup`.
+const TERMINATED_PER_CALL: usize = 100;
+
+/// The instances that a request terminates.
+#[derive(Debug)]
+pub struct Terminated {
+    /// Their group.
+    pub group: String,
+    /// Their ids.
+    pub machines: Vec<String>,
+    /// Whether the request used `InstanceIds`, whose response is a list.
+    pub is_batch: bool,
+}
+
+/// `SetInstanceProtection`.
+pub fn protect(request: &pb::SetInstanceProtectionRequest, view: &State) -> Decided<()> {
+    let group = find(request.auto_scaling_group_name(), view)?;
+    let is_protected = required("ProtectedFromScaleIn", request.protected_from_scale_in)?;
+    check_names("InstanceIds", &request.instance_ids, PROTECTED_PER_CALL)?;
+    // Terraform empties a group and then unprotects the instances that it listed before. If one has gone in between and
+    // the call fails, Terraform ignores the error and waits for the others, which are still protected.
+    let skips_missing = !is_protected && group.max == 0;
+    let found = request.instance_ids.iter().map(|id| member(group, id, view));
+    let found = found.filter(|found| found.is_ok() || !skips_missing).collect::<Result<Vec<_>, _>>()?;
+    let changed = found.into_iter().filter(|machine| machine.is_protected != is_protected);
+    let machines: Vec<String> = changed.map(|machine| machine.id.clone()).collect();
+    let has_change = !machines.is_empty();
+    Ok((
+        (),
+        has_change.then(|| Command::Protect { group: group.name.clone(), machines, is_protected }.into()),
+    ))
+}
+
+/// `SetInstanceHealth`. An unhealthy instance is replaced at once, so the mark cannot be taken back.
+pub fn set_health(
+    request: &pb::SetInstanceHealthRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<()> {
+    one_of("HealthStatus", request.health_status(), &["Healthy", "Unhealthy"])?;
+    let machine = machine(request.instance_id(), view)?;
+    let (id, group) = (&machine.id, find(&machine.group, view)?);
+    let wants_healthy = request.health_status() == "Healthy";
+    if wants_healthy && !machine.is_healthy() {
+        return Err(ApiError::invalid(format!("Instance {id} is already being replaced.")));
+    }
+    if wants_healthy || !machine.is_active() {
+        return Ok(((), None));
+    }
+    if group.is_suspended("ReplaceUnhealthy") {
+        let message =
+            format!("The ReplaceUnhealthy process of AutoScalingGroup {} is suspended.", group.name);
+        return Err(ApiError::invalid(message));
+    }
+    let grace = Duration::from_secs(group.grace_s.into());
+    let is_in_grace =
+        !grace.is_zero() && machine.joined_at.is_none_or(|joined| admission.now < joined.plus(grace));
+    if is_in_grace && request.should_respect_grace_period.unwrap_or(true) {
+        return Err(ApiError::invalid(format!(
+            "Instance {id} is in its health check grace period. Set ShouldRespectGracePeriod to false to replace it now."
+        )));
+    }
+    check_removable([machine], view, admission.now)?;
+    let reason = "An instance was taken out of service in response to a user health-check.";
+    Ok(((), Some(retire(group, &[machine], group.desired, Cause::Unhealthy, reason))))
+}
+
+/// `TerminateInstanceInAutoScalingGroup`. A repeated request does not lower the desired capacity again.
+pub fn terminate(
+    request: &pb::TerminateInstanceInAutoScalingGroupRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<Terminated> {
+    let decrements = required("ShouldDecrementDesiredCapacity", request.should_decrement_desired_capacity)?;
+    let is_batch = !request.instance_ids.is_empty();
+    if is_batch == request.instance_id.is_some() {
+        return Err(ApiError::invalid("Specify either InstanceId or InstanceIds."));
+    }
+    let group = match request.auto_scaling_group_name.as_deref() {
+        None if !is_batch => find(&machine(request.instance_id(), view)?.group, view)?,
+        name => find(required("AutoScalingGroupName", name)?, view)?,
+    };
+    let ids =
+        Vec::from_iter(BTreeSet::from_iter(request.instance_ids.iter().chain(&request.instance_id).cloned()));
+    check_names("InstanceIds", &ids, TERMINATED_PER_CALL)?;
+    let mut machines = ids.iter().map(|id| member(group, id, view)).collect::<Result<Vec<_>, _>>()?;
+    machines.retain(|machine| machine.is_active());
+    check_removable(machines.iter().copied(), view, admission.now)?;
+    let fewer = if decrements { u32::try_from(machines.len()).unwrap_or(u32::MAX) } else { 0 };
+    let desired = group.desired.saturating_sub(fewer);
+    if desired < group.min {
+        return Err(ApiError::invalid(format!(
+            "Terminating instance without replacement will violate group's min size constraint ({}). Either set \
+             shouldDecrementDesiredCapacity flag to false or lower group's min size.",
+            group.min
+        )));
+    }
+    let reason = "An instance was taken out of service in response to a user request.";
+    let command = (!machines.is_empty()).then(|| retire(group, &machines, desired, Cause::Requested, reason));
+    Ok((Terminated { group: group.name.clone(), machines: ids, is_batch }, command))
+}
+
+fn retire(
+    group: &Group,
+    machines: &[&Machine],
+    desired: u32,
+    cause: Cause,
+    reason: &str,
+) -> crate::command::Command {
+    Command::Retire(Retire {
+        group: group.name.clone(),
+        generation: group.generation,
+        machines: machines.iter().map(|machine| machine.id.clone()).collect(),
+        desired,
+        cause,
+        reason: reason.to_owned(),
+    })
+    .into()
+}
+
+fn machine<'a>(id: &str, view: &'a State) -> Result<&'a Machine, ApiError> {
+    view.asg().machine(id).map(AsRef::as_ref).ok_or_else(|| {
+        ApiError::invalid(format!("Instance Id not found - No managed instance found for instance ID: {id}"))
+    })
+}
+
+fn member<'a>(group: &Group, id: &str, view: &'a State) -> Result<&'a Machine, ApiError> {
+    view.asg().machines.get(&(group.name.clone(), id.to_owned())).map(AsRef::as_ref).ok_or_else(|| {
+        ApiError::invalid(format!("The instance {id} is not part of Auto Scaling group {}.", group.name))
+    })
+}

@@ -1,0 +1,35 @@
+//! The error codes that only EC2 Auto Scaling has.
+
+use serde::{Deserialize, Serialize};
+
+use super::Exception;
+
+/// The variants are named as AWS names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "AWS documents them")]
+pub enum AsgError {
+    AlreadyExists,
+    ScalingActivityInProgress,
+    InstanceRefreshInProgress,
+    ActiveInstanceRefreshNotFound,
+}
+
+// === impl AsgError ===
+
+impl AsgError {
+    /// The name on the wire.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::AlreadyExists => "AlreadyExists",
+            Self::ScalingActivityInProgress => "ScalingActivityInProgress",
+            Self::InstanceRefreshInProgress => "InstanceRefreshInProgress",
+            Self::ActiveInstanceRefreshNotFound => "ActiveInstanceRefreshNotFound",
+        }
+    }
+}
+
+impl From<AsgError> for Exception {
+    fn from(error: AsgError) -> Self {
+        Self::Asg(error)
+    }
+}
