@@ -1,26 +1,40 @@
 //! Managed daemons and their task definitions: the handlers.
 
-use berth_model::ecs::validate::daemon as validate;
+use berth_model::ecs::validate::daemon::{self as validate, definition, deployment};
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::daemons_server::Daemons;
 use tonic::Request;
 
+use super::render::daemon as render;
+use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
+
+const VANISHED: Error = Error::Vanished("the daemon");
 
 impl Daemons for Handlers {
     async fn register_daemon_task_definition(
         &self,
         request: Request<pb::RegisterDaemonTaskDefinitionRequest>,
     ) -> Answer<pb::RegisterDaemonTaskDefinitionResponse> {
-        self.read(request, |request, _| Err(validate::register(request))).await
+        self.change(
+            request,
+            |request, view, admission| definition::register(request, view, admission),
+            |key, view| {
+                let daemon_task_definition_arn = Some(view.scope().task_definition(&key));
+                Ok(pb::RegisterDaemonTaskDefinitionResponse { daemon_task_definition_arn })
+            },
+        )
+        .await
     }
 
     async fn describe_daemon_task_definition(
         &self,
         request: Request<pb::DescribeDaemonTaskDefinitionRequest>,
     ) -> Answer<pb::DescribeDaemonTaskDefinitionResponse> {
-        self.read(request, |request, _| {
-            Err(validate::absent_definition(request.daemon_task_definition.as_deref()))
+        self.read(request, |request, view| {
+            let daemon_task_definition =
+                Some(render::definition(&definition::describe(request, view)?, view));
+            Ok(pb::DescribeDaemonTaskDefinitionResponse { daemon_task_definition })
         })
         .await
     }
@@ -29,9 +43,14 @@ impl Daemons for Handlers {
         &self,
         request: Request<pb::DeleteDaemonTaskDefinitionRequest>,
     ) -> Answer<pb::DeleteDaemonTaskDefinitionResponse> {
-        self.read(request, |request, _| {
-            Err(validate::undeletable_definition(request.daemon_task_definition.as_deref()))
-        })
+        self.change(
+            request,
+            |request, view, _| definition::delete(request, view),
+            |key, view| {
+                let daemon_task_definition_arn = Some(view.scope().task_definition(&key));
+                Ok(pb::DeleteDaemonTaskDefinitionResponse { daemon_task_definition_arn })
+            },
+        )
         .await
     }
 
@@ -39,10 +58,14 @@ impl Daemons for Handlers {
         &self,
         request: Request<pb::ListDaemonTaskDefinitionsRequest>,
     ) -> Answer<pb::ListDaemonTaskDefinitionsResponse> {
-        self.read(request, |request, _| {
-            let page = validate::list_definitions(request)?;
+        self.read(request, |request, view| {
+            let page = definition::list(request, view)?;
             Ok(pb::ListDaemonTaskDefinitionsResponse {
-                daemon_task_definitions: page.items,
+                daemon_task_definitions: page
+                    .items
+                    .iter()
+                    .map(|it| render::definition_summary(it, view))
+                    .collect(),
                 next_token: page.next_token,
             })
         })
@@ -53,28 +76,52 @@ impl Daemons for Handlers {
         &self,
         request: Request<pb::CreateDaemonRequest>,
     ) -> Answer<pb::CreateDaemonResponse> {
-        self.read(request, |request, view| Err(validate::create(request, view))).await
+        self.decide(request, validate::create, |done| {
+            let daemon = render::brief(done.view.service(&done.subject).ok_or(VANISHED)?, &done.view);
+            let pb::DaemonDetail { daemon_arn, status, created_at, deployment_arn, .. } = daemon;
+            Ok(pb::CreateDaemonResponse { daemon_arn, status, created_at, deployment_arn })
+        })
+        .await
     }
 
     async fn describe_daemon(
         &self,
         request: Request<pb::DescribeDaemonRequest>,
     ) -> Answer<pb::DescribeDaemonResponse> {
-        self.read(request, |request, _| Err(validate::absent(request.daemon_arn.as_deref()))).await
+        self.read(request, |request, view| {
+            let service = validate::find(request.daemon_arn.as_deref(), view)?;
+            Ok(pb::DescribeDaemonResponse { daemon: Some(render::daemon(service, view)) })
+        })
+        .await
     }
 
     async fn update_daemon(
         &self,
         request: Request<pb::UpdateDaemonRequest>,
     ) -> Answer<pb::UpdateDaemonResponse> {
-        self.read(request, |request, _| Err(validate::absent(request.daemon_arn.as_deref()))).await
+        self.change(request, validate::update, |key, view| {
+            let daemon = render::brief(view.service(&key).ok_or(VANISHED)?, view);
+            let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, deployment_arn, .. } = daemon;
+            Ok(pb::UpdateDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
+        })
+        .await
     }
 
     async fn delete_daemon(
         &self,
         request: Request<pb::DeleteDaemonRequest>,
     ) -> Answer<pb::DeleteDaemonResponse> {
-        self.read(request, |request, _| Err(validate::absent(request.daemon_arn.as_deref()))).await
+        self.change(
+            request,
+            |request, view, _| validate::delete(request, view),
+            |key, view| {
+                let daemon = render::brief(view.service(&key).ok_or(VANISHED)?, view);
+                let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, deployment_arn, .. } =
+                    daemon;
+                Ok(pb::DeleteDaemonResponse { daemon_arn, status, created_at, updated_at, deployment_arn })
+            },
+        )
+        .await
     }
 
     async fn list_daemons(
@@ -83,7 +130,15 @@ impl Daemons for Handlers {
     ) -> Answer<pb::ListDaemonsResponse> {
         self.read(request, |request, view| {
             let page = validate::list(request, view)?;
-            Ok(pb::ListDaemonsResponse { daemon_summaries_list: page.items, next_token: page.next_token })
+            let summaries = page.items.iter().map(|service| {
+                let pb::DaemonDetail { daemon_arn, status, created_at, updated_at, .. } =
+                    render::brief(service, view);
+                pb::DaemonSummary { daemon_arn, status, created_at, updated_at }
+            });
+            Ok(pb::ListDaemonsResponse {
+                daemon_summaries_list: summaries.collect(),
+                next_token: page.next_token,
+            })
         })
         .await
     }
@@ -92,9 +147,10 @@ impl Daemons for Handlers {
         &self,
         request: Request<pb::DescribeDaemonDeploymentsRequest>,
     ) -> Answer<pb::DescribeDaemonDeploymentsResponse> {
-        self.read(request, |request, _| {
-            let failures = validate::missing("Daemon deployments", &request.daemon_deployment_arns)?;
-            Ok(pb::DescribeDaemonDeploymentsResponse { failures, daemon_deployments: Vec::new() })
+        self.read(request, |request, view| {
+            let (found, failures) = deployment::describe(request, view)?;
+            let found = found.iter().map(|it| render::deployment(it.service, it.part, view));
+            Ok(pb::DescribeDaemonDeploymentsResponse { failures, daemon_deployments: found.collect() })
         })
         .await
     }
@@ -103,16 +159,25 @@ impl Daemons for Handlers {
         &self,
         request: Request<pb::ListDaemonDeploymentsRequest>,
     ) -> Answer<pb::ListDaemonDeploymentsResponse> {
-        self.read(request, |request, _| Err(validate::list_deployments(request))).await
+        self.read(request, |request, view| {
+            let page = deployment::list(request, view)?;
+            let found = page.items.iter().map(|it| render::deployment_summary(it.service, it.part, view));
+            Ok(pb::ListDaemonDeploymentsResponse {
+                daemon_deployments: found.collect(),
+                next_token: page.next_token,
+            })
+        })
+        .await
     }
 
     async fn describe_daemon_revisions(
         &self,
         request: Request<pb::DescribeDaemonRevisionsRequest>,
     ) -> Answer<pb::DescribeDaemonRevisionsResponse> {
-        self.read(request, |request, _| {
-            let failures = validate::missing("Daemon revisions", &request.daemon_revision_arns)?;
-            Ok(pb::DescribeDaemonRevisionsResponse { daemon_revisions: Vec::new(), failures })
+        self.read(request, |request, view| {
+            let (found, failures) = deployment::describe_revisions(request, view)?;
+            let found = found.iter().map(|it| render::revision(it.service, it.part, view));
+            Ok(pb::DescribeDaemonRevisionsResponse { daemon_revisions: found.collect(), failures })
         })
         .await
     }

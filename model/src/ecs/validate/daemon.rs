@@ -1,114 +1,163 @@
-//! Managed daemons and their task definitions: none can be made yet, so that whatever is asked of one is asked of one
-//! that is not there. What ECS had before them, services with the DAEMON scheduling strategy, is in [`super::service`].
+//! Managed daemons: creating, updating, deleting and finding them. [`crate::ecs::daemon`] describes how they are stored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
+use prost::Message as _;
 
+use self::revision::{Revision, Wanted};
+use crate::command::Command;
+use crate::core::arn::fnv128;
 use crate::core::error::{ApiError, Exception};
-use crate::core::{enums, page};
+use crate::core::id::ServiceKey;
+use crate::core::page::{self, Order};
+use crate::core::tag;
+use crate::core::wire::Wire;
+use crate::ecs::command::{NewDeployment, ServiceUpdate};
+use crate::ecs::daemon::{self, Daemon};
+use crate::ecs::limits::DAEMONS_PER_CLUSTER;
+use crate::ecs::service::rollout::{NewRecord, Records};
+use crate::ecs::service::task_set::Controller;
+use crate::ecs::service::{Deployment, Service, ServiceStatus};
+use crate::ecs::validate::service::create::check_token;
+use crate::ecs::view::daemon::{key, key_of, service, services_in};
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Listed, check_names, failure, given, unsupported};
+use crate::validate::{Accepted, Admission, Decided, Listed, given};
 
-/// Source: ECS API, `DescribeDaemonDeployments` and `DescribeDaemonRevisions`.
-const NAMES: usize = 20;
+pub mod definition;
+pub mod deployment;
+mod revision;
 
-/// RegisterDaemonTaskDefinition.
-pub fn register(request: &pb::RegisterDaemonTaskDefinitionRequest) -> ApiError {
-    if !name::is_name(request.family()) {
-        return ApiError::client("Family should have 1 to 255 letters, numbers, hyphens and underscores.");
+/// CreateDaemon. A retry with the same token and parameters changes nothing.
+pub fn create(
+    request: &pb::CreateDaemonRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<ServiceKey> {
+    let wanted = given("Daemon name", request.daemon_name.as_deref())?;
+    let cluster = name::active_cluster(request.cluster_arn.as_deref(), view)?;
+    let key = key_of(cluster.name.as_str(), wanted).ok_or_else(|| {
+        let rule = "1 to 255 letters, numbers, hyphens and underscores";
+        ApiError::invalid(format!("Invalid daemon name: {wanted:?} must have {rule}."))
+    })?;
+    check_token(request.client_token.as_deref())?;
+    let client_token = request.client_token.clone().filter(|token| !token.is_empty());
+    let request_hash = format!("{:032x}", fnv128(&request.encode_to_vec()));
+    if let Some(existing) = service(&key, view) {
+        let is_same = view.daemons().get(&key).is_some_and(|daemon| daemon.request_hash == request_hash);
+        let problem = match existing.status {
+            ServiceStatus::Active if is_same && client_token.is_some() => return Ok((key, None)),
+            ServiceStatus::Active => "already exists",
+            ServiceStatus::Draining | ServiceStatus::Inactive => "is still being deleted",
+        };
+        return Err(ApiError::invalid(format!("The daemon {wanted} {problem} in cluster {}.", key.cluster)));
     }
-    if request.container_definitions.is_empty() {
-        return ApiError::client("Container list cannot be empty.");
+    let tags = tag::render(&tag::parse(&request.tags)?);
+    let revision = Wanted::from(request).check(cluster, tags, view)?;
+    if services_in(&key.cluster, view).count() >= DAEMONS_PER_CLUSTER {
+        let message = format!("A cluster can have at most {DAEMONS_PER_CLUSTER} daemons.");
+        return Err(ApiError::client(message));
     }
-    unsupported("A daemon task definition")
+    let Revision { definition, bounds, deployment, spec, settings } = revision;
+    let (id, now) = (admission.ids.deployment(), admission.now);
+    let mut own = Service {
+        key: key.clone(),
+        generation: 1,
+        status: ServiceStatus::Active,
+        created_at: now,
+        created_by: admission.principal.clone(),
+        desired_count: 0,
+        task_definition: definition.clone(),
+        bounds,
+        placement: daemon::placement(&spec),
+        deployments: vec![Deployment::new(id, definition, now)],
+        events: imbl::Vector::new(),
+        refused: None,
+        steady: false,
+        client_token,
+        controller: Controller::Ecs,
+        task_sets: Vec::new(),
+        settings: deployment,
+        records: Records::default(),
+        spec: Wire::new(spec),
+    };
+    own.begin_record(&record(admission), now);
+    let revisions = imbl::OrdMap::unit(id, Arc::new(settings));
+    let daemon = Daemon { updated_at: now, request_hash, revisions };
+    Ok((key, Some(command(daemon::Command::Create(Box::new(own), daemon)))))
 }
 
-/// DescribeDaemonTaskDefinition.
-pub fn absent_definition(reference: Option<&str>) -> ApiError {
-    match given("Daemon task definition", reference) {
-        Ok(_) => ApiError::client("Unable to describe daemon task definition."),
-        Err(blank) => blank,
-    }
+/// UpdateDaemon. It always starts a deployment, and omitted fields take their defaults.
+pub fn update(
+    request: &pb::UpdateDaemonRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<ServiceKey> {
+    let own = active(request.daemon_arn.as_deref(), view)?;
+    let cluster = name::active_cluster(Some(own.key.cluster.as_str()), view)?;
+    let revision = Wanted::from(request).check(cluster, own.spec.tags.clone(), view)?;
+    let change = ServiceUpdate {
+        key: own.key.clone(),
+        generation: own.generation,
+        desired_count: None,
+        bounds: Some(revision.bounds),
+        placement: Some(daemon::placement(&revision.spec)),
+        spec: Some(Wire::new(revision.spec)),
+        deployment: Some(NewDeployment {
+            id: admission.ids.deployment(),
+            task_definition: revision.definition,
+            record: Some(record(admission)),
+        }),
+        settings: Some(revision.deployment),
+    };
+    Ok((own.key.clone(), command(daemon::Command::Update(Box::new(change), revision.settings))))
 }
 
-/// DeleteDaemonTaskDefinition.
-pub fn undeletable_definition(reference: Option<&str>) -> ApiError {
-    match given("Daemon task definition", reference) {
-        Ok(_) => ApiError::client("The specified daemon task definition does not exist."),
-        Err(blank) => blank,
-    }
+/// DeleteDaemon.
+pub fn delete(request: &pb::DeleteDaemonRequest, view: &State) -> Accepted<ServiceKey> {
+    let key = active(request.daemon_arn.as_deref(), view)?.key.clone();
+    Ok((key.clone(), command(daemon::Command::Delete(key))))
 }
 
-/// ListDaemonTaskDefinitions.
-pub fn list_definitions(
-    request: &pb::ListDaemonTaskDefinitionsRequest,
-) -> Listed<pb::DaemonTaskDefinitionSummary> {
-    enums::member::<pb::DaemonTaskDefinitionRevisionFilter>("revision", request.revision)?;
-    enums::member::<pb::DaemonTaskDefinitionStatusFilter>("status", request.status)?;
-    enums::member::<pb::SortOrder>("sort", request.sort)?;
-    page::none(request.next_token.as_deref(), request.max_results)
-}
-
-/// CreateDaemon.
-pub fn create(request: &pb::CreateDaemonRequest, view: &State) -> ApiError {
-    let checked = given("Daemon name", request.daemon_name.as_deref())
-        .and_then(|_| given("Daemon task definition", request.daemon_task_definition_arn.as_deref()))
-        .and_then(|_| name::active_cluster(request.cluster_arn.as_deref(), view));
-    match checked {
-        Ok(_) => unsupported("A managed daemon"),
-        Err(refused) => refused,
-    }
-}
-
-/// The refusal of a call that is about one daemon.
-pub fn absent(daemon: Option<&str>) -> ApiError {
-    match given("Daemon", daemon) {
-        Ok(_) => ApiError::new(Exception::DaemonNotFound, "Daemon not found."),
-        Err(blank) => blank,
-    }
+/// The service of the daemon with this ARN, which is ACTIVE or being deleted.
+pub fn find<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {
+    let arn = given("Daemon", arn)?;
+    name::check_scope(arn, view)?;
+    let found = key(arn, view).and_then(|key| service(&key, view));
+    found.ok_or_else(|| ApiError::new(Exception::DaemonNotFound, "Daemon not found."))
 }
 
 /// ListDaemons.
-pub fn list(request: &pb::ListDaemonsRequest, view: &State) -> Listed<pb::DaemonSummary> {
-    name::active_cluster(request.cluster_arn.as_deref(), view)?;
-    page::none(request.next_token.as_deref(), request.max_results)
+pub fn list<'a>(request: &pb::ListDaemonsRequest, view: &'a State) -> Listed<&'a Service> {
+    let cluster = &name::active_cluster(request.cluster_arn.as_deref(), view)?.name;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
+    let wanted = revision::provider_names(&request.capacity_provider_arns, view)?;
+    let matches = |own: &&Service| {
+        let settings = own.primary().and_then(|primary| view.daemons().settings(&own.key, primary.id));
+        let mut providers = settings.into_iter().flat_map(|settings| &settings.providers);
+        wanted.is_empty() || providers.any(|provider| wanted.contains(provider))
+    };
+    Ok(bounds
+        .cut(services_in(cluster, view).filter(matches), Order::Ascending, |own| own.key.name.to_string()))
 }
 
-/// ListDaemonDeployments. ECS declares no other exception for a daemon that is not there.
-pub fn list_deployments(request: &pb::ListDaemonDeploymentsRequest) -> ApiError {
-    match given("Daemon", request.daemon_arn.as_deref()) {
-        Ok(arn) => ApiError::invalid(format!("Daemon not found: {arn}.")),
-        Err(blank) => blank,
+fn active<'a>(arn: Option<&str>, view: &'a State) -> Result<&'a Service, ApiError> {
+    let own = find(arn, view)?;
+    if own.status == ServiceStatus::Active {
+        return Ok(own);
     }
+    Err(ApiError::new(Exception::DaemonNotActive, "The daemon is being deleted."))
 }
 
-/// DescribeDaemonDeployments and DescribeDaemonRevisions: a failure for each.
-pub fn missing(what: &str, arns: &[String]) -> Result<Vec<pb::Failure>, ApiError> {
-    check_names(what, arns, NAMES)?;
-    Ok(arns.iter().map(|arn| failure(arn.clone(), "MISSING", None)).collect())
+fn record(admission: &mut Admission) -> NewRecord {
+    NewRecord { id: admission.ids.service_deployment(), images: BTreeMap::new() }
+}
+
+fn command(command: daemon::Command) -> Command {
+    Command::Daemon(Box::new(command))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_of_those_that_are_not_there_is_a_failure() {
-        let arns = ["a".to_owned(), "b".to_owned()];
-        let failures = missing("Daemon deployments", &arns).expect("two are not too many");
-        assert!(failures.iter().all(|failure| failure.reason() == "MISSING"));
-        assert_eq!(failures.iter().map(pb::Failure::arn).collect::<Vec<_>>(), ["a", "b"]);
-        assert!(missing("Daemon deployments", &[]).is_err());
-        assert!(missing("Daemon deployments", &vec!["a".to_owned(); NAMES + 1]).is_err());
-    }
-
-    #[test]
-    fn a_definition_is_refused_for_what_is_wrong_with_it_before_what_is_missing_here() {
-        let mut request = pb::RegisterDaemonTaskDefinitionRequest::default();
-        assert_eq!(register(&request).exception, Exception::Client);
-        request.family = Some("logs".to_owned());
-        assert_eq!(register(&request).message, "Container list cannot be empty.");
-        request.container_definitions.push(pb::DaemonContainerDefinition::default());
-        assert_eq!(register(&request).exception, Exception::UnsupportedFeature);
-    }
-}
+mod tests;

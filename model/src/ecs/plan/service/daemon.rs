@@ -8,20 +8,25 @@
 //! * On a DRAINING instance the task stays until every other task has left: first to start, last to stop.
 //! * On a lost instance nothing is decided: nobody knows what became of its task.
 //! * A task on an instance that no longer matches is stopped.
+//! * A managed daemon ([`crate::ecs::daemon`]) replaces at least one task at a time and waits for its bake time after each
+//!   batch. After a deployment that failed without a rollback, it replaces none but still fills vacant instances.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::census::is_crash_of_last_round;
-use super::health::{Examination, Fitness};
+use super::health::{Examination, Fitness, started_at};
 use super::start::{Placed, Template};
 use super::{PLACEMENT_RETRY, backoff, completed, events, push_stops, refusal};
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
+use crate::ecs::capacity_provider::ATTRIBUTE;
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::daemon::Settings;
 use crate::ecs::placement::refusal::Refusal;
 use crate::ecs::placement::{Decision, How, PlacementRules};
 use crate::ecs::plan::gpu;
@@ -30,6 +35,7 @@ use crate::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::launch;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 
@@ -37,7 +43,7 @@ use crate::state::State;
 pub(super) enum End {
     /// The deployment is the one to reach: it is completed, and this step ends the service deployment.
     Reached(Option<RolloutStep>),
-    /// A hook has yet to say whether another deployment may take its place, or whether it may stay.
+    /// A hook has yet to say whether another deployment may take its place, or whether it may stay; or it is baking.
     Kept,
 }
 
@@ -59,8 +65,9 @@ pub(super) fn plan(
     let survey = round.survey();
     let mut texts = Vec::new();
     round.start(&survey, ids, &mut texts);
-    round.stop(&survey, &mut texts);
-    round.advance(&survey, end, texts);
+    let is_baking = round.is_baking();
+    round.stop(&survey, is_baking, &mut texts);
+    round.advance(&survey, if is_baking { End::Kept } else { end }, texts);
     round.plan
 }
 
@@ -241,6 +248,12 @@ impl<'a> Round<'a> {
             }
         }
         gpu::assign(self.view, &mut placed.tasks);
+        if self.service.key.name.daemon().is_some() {
+            for task in &mut placed.tasks {
+                let provider = self.view.instance(task.instance).and_then(|it| it.attribute(ATTRIBUTE));
+                launch::assign(self.view, task, provider);
+            }
+        }
         placed.unplaced = u32::try_from(refused.len()).unwrap_or(u32::MAX);
         placed.refusals = (!refused.is_empty()).then(|| Refusals::new(refused));
         placed
@@ -251,12 +264,35 @@ impl<'a> Round<'a> {
         Decision::given(How::Daemon, zone)
     }
 
-    fn stop(&mut self, survey: &Survey, texts: &mut Vec<String>) {
+    /// Whether the deployment of a managed daemon waits for its bake time, counted from the newest task's start. Instances
+    /// that joined since it began do not count, or a growing fleet would keep it waiting.
+    fn is_baking(&mut self) -> bool {
+        let (view, key, primary) = (self.view, &self.service.key, self.primary);
+        let time = view.daemons().settings(key, primary.id).map(Settings::bake_time).unwrap_or_default();
+        if time.is_zero() || !self.service.records.current().is_some_and(|record| record.is_forward()) {
+            return false;
+        }
+        let counts = |task: &&Arc<Task>| {
+            task.deployment() == Some(primary.id)
+                && task.is_running()
+                && view.instance(task.instance).is_some_and(|it| it.registered_at <= primary.created_at)
+        };
+        let until = view.tasks_of(key).filter(counts).map(|task| started_at(task).plus(time)).max();
+        let Some(until) = until.filter(|until| *until > self.now) else { return false };
+        self.plan.wake_at(until);
+        true
+    }
+
+    fn stop(&mut self, survey: &Survey, is_baking: bool, texts: &mut Vec<String>) {
         let mut chosen = survey.surplus.clone();
-        let floor = self.service.bounds.floor(survey.matching);
+        let mut floor = self.service.bounds.floor(survey.matching);
+        if self.service.key.name.daemon().is_some() {
+            floor = floor.min(survey.matching.saturating_sub(1));
+        }
         let mut spare = survey.healthy.saturating_sub(floor);
         let mut is_held = false;
-        for (id, is_healthy) in &survey.old {
+        let is_paused = is_baking || self.primary.trouble.halted;
+        for (id, is_healthy) in survey.old.iter().filter(|_| !is_paused) {
             if *is_healthy && spare == 0 {
                 is_held = true;
                 continue;

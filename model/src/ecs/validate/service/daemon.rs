@@ -5,6 +5,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
+use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::service::DeploymentBounds;
 use crate::ecs::service::task_set::Controller;
 
@@ -20,6 +21,17 @@ pub(super) fn check_controller(controller: Controller) -> Result<(), ApiError> {
             "The daemon scheduling strategy does not support the EXTERNAL deployment controller.",
         )),
     }
+}
+
+/// Rejects a strategy with providers that users created.
+pub(super) fn check_strategy(strategy: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
+    if is_custom(strategy) {
+        return Err(ApiError::invalid(
+            "The daemon scheduling strategy does not support a capacity provider strategy. Use a launch type, or a \
+             managed daemon.",
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses what only a REPLICA service has.

@@ -1,0 +1,112 @@
+//! Managed daemons: one task on each host of some capacity providers.
+//!
+//! A daemon is a DAEMON service under a reserved name (`ServiceName::of_daemon`). That service holds its tasks, tags,
+//! revisions and deployments, and these tables hold the rest. A daemon task definition is a task definition in a reserved
+//! family. Requests cannot spell either name, so the service and task definition operations never reach them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as pb;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::core::id::{DeploymentId, ServiceKey, TaskDefinitionKey};
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::ecs::command::ServiceUpdate;
+use crate::ecs::placement::{Constraint, PlacementRules};
+use crate::ecs::service::Service;
+use crate::ecs::service::rollout::ServiceRevision;
+use crate::ecs::task_definition::TaskDefinition;
+
+/// The managed daemons of a region.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Tables {
+    /// By the key of their service. An entry is removed together with its service.
+    #[serde(default)]
+    pub(crate) daemons: OrdMap<ServiceKey, Arc<Daemon>>,
+}
+
+/// What a daemon has in addition to its service.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Daemon {
+    /// When it was last created, updated or deleted.
+    pub updated_at: Timestamp,
+    /// A hash of the request that created it, to recognise a retry.
+    pub request_hash: String,
+    /// One for each revision of its service.
+    pub revisions: OrdMap<DeploymentId, Arc<Settings>>,
+}
+
+/// The settings of a daemon revision that a service revision lacks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    /// The names of the capacity providers.
+    pub providers: Vec<String>,
+    /// Whether a host takes other tasks only while the daemon runs on it.
+    pub is_critical: bool,
+    /// How the revision is deployed, with defaults filled in.
+    pub configuration: Wire<pb::DaemonDeploymentConfiguration>,
+}
+
+/// A change of managed daemons.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Command {
+    /// Registers a daemon task definition.
+    Register(Box<TaskDefinition>),
+    /// Creates a daemon and its service.
+    Create(Box<Service>, Daemon),
+    /// Starts the deployment of a new revision.
+    Update(Box<ServiceUpdate>, Settings),
+    /// Stops a daemon's tasks. The daemon is gone when they have stopped.
+    Delete(ServiceKey),
+}
+
+/// The placement rules of a daemon's service, which has only `memberOf` constraints.
+pub(crate) fn placement(spec: &pb::Service) -> PlacementRules {
+    let constraints = spec.placement_constraints.iter();
+    let constraints = constraints.map(|constraint| Constraint::MemberOf(constraint.expression().to_owned()));
+    PlacementRules { constraints: constraints.collect(), strategy: Vec::new() }
+}
+
+/// Rolls a daemon's service back to a revision. Unlike with other services, that includes every setting except the tags.
+pub(crate) fn restore(service: &mut Service, revision: &ServiceRevision) {
+    let spec = pb::Service { tags: service.spec.tags.clone(), ..revision.spec.to_owned_message() };
+    service.placement = placement(&spec);
+    service.spec = Wire::new(spec);
+}
+
+/// The task definition that a daemon's deployment would roll back to. It stays in use even if it is deleted.
+pub(crate) fn rollback_definition(service: &Service) -> Option<&TaskDefinitionKey> {
+    let deployment = service.key.name.daemon().and_then(|_| service.records.current())?;
+    service.records.last_good(deployment.target).map(|revision| &revision.task_definition)
+}
+
+// === impl Tables ===
+
+impl Tables {
+    /// Whether there are no daemons.
+    pub fn is_empty(&self) -> bool {
+        self.daemons.is_empty()
+    }
+
+    /// The daemon that owns a service.
+    pub fn get(&self, key: &ServiceKey) -> Option<&Daemon> {
+        self.daemons.get(key).map(AsRef::as_ref)
+    }
+
+    /// The settings of a revision, if the service is a managed daemon.
+    pub fn settings(&self, key: &ServiceKey, revision: DeploymentId) -> Option<&Settings> {
+        self.get(key)?.revisions.get(&revision).map(AsRef::as_ref)
+    }
+}
+
+// === impl Settings ===
+
+impl Settings {
+    /// How long a deployment waits after each batch of hosts.
+    pub fn bake_time(&self) -> Duration {
+        Duration::from_secs(60 * u64::from(self.configuration.bake_time_in_minutes().unsigned_abs()))
+    }
+}

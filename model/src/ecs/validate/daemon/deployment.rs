@@ -1,0 +1,110 @@
+//! Finds daemon deployments and revisions, which are those of the daemon's service.
+
+use berth_proto::ecs::v1 as pb;
+
+use crate::core::enums;
+use crate::core::error::ApiError;
+use crate::core::id::DeploymentId;
+use crate::core::page::{self, Order, Page};
+use crate::core::time::Timestamp;
+use crate::ecs::service::Service;
+use crate::ecs::service::rollout::{ServiceDeployment, ServiceDeploymentStatus, ServiceRevision};
+use crate::ecs::validate::service_deployment::Part;
+use crate::ecs::view::{daemon, name};
+use crate::state::State;
+use crate::validate::{Listed, check_names, failure, given};
+
+/// Source: ECS API, `DescribeDaemonDeployments` and `DescribeDaemonRevisions`.
+const ARNS_PER_DESCRIBE: usize = 20;
+/// Source: ECS API, `ListDaemonDeployments.maxResults`.
+const LIST_RESULTS: usize = 20;
+
+/// What was found, and a `MISSING` failure for each other ARN.
+pub type Described<'a, T> = Result<(Vec<Part<'a, T>>, Vec<pb::Failure>), ApiError>;
+
+/// ListDaemonDeployments, newest first.
+pub fn list<'a>(
+    request: &pb::ListDaemonDeploymentsRequest,
+    view: &'a State,
+) -> Listed<Part<'a, ServiceDeployment>> {
+    let arn = given("Daemon", request.daemon_arn.as_deref())?;
+    name::check_scope(arn, view)?;
+    let service = daemon::key(arn, view).and_then(|key| daemon::service(&key, view));
+    // ECS does not declare DaemonNotFoundException for this operation.
+    let service = service.ok_or_else(|| ApiError::invalid(format!("Daemon not found: {arn}.")))?;
+    let statuses = enums::members::<pb::DaemonDeploymentStatus>("status", &request.status)?;
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
+    let created = request.created_at.as_ref();
+    let before = created.and_then(|created| created.before.as_ref()).map(Timestamp::from_message);
+    let after = created.and_then(|created| created.after.as_ref()).map(Timestamp::from_message);
+    let matching = service.records.deployments.iter().enumerate().filter(|(_, deployment)| {
+        (statuses.is_empty() || statuses.contains(&status(deployment.status)))
+            && before.is_none_or(|before| deployment.created_at < before)
+            && after.is_none_or(|after| deployment.created_at > after)
+    });
+    let Page { items, next_token } = bounds.cut(matching, Order::Descending, |(index, deployment)| {
+        format!("{:020}{index:06}", deployment.created_at.unix_ms())
+    });
+    let items = items.into_iter().map(|(_, deployment)| Part { service, part: &**deployment }).collect();
+    Ok(Page { items, next_token })
+}
+
+/// DescribeDaemonDeployments.
+pub fn describe<'a>(
+    request: &pb::DescribeDaemonDeploymentsRequest,
+    view: &'a State,
+) -> Described<'a, ServiceDeployment> {
+    let arns = &request.daemon_deployment_arns;
+    check_names("Daemon deployments", arns, ARNS_PER_DESCRIBE)?;
+    Ok(parts("daemon-deployment", arns, view, |service, id| service.records.get(id.parse().ok()?)))
+}
+
+/// DescribeDaemonRevisions.
+pub fn describe_revisions<'a>(
+    request: &pb::DescribeDaemonRevisionsRequest,
+    view: &'a State,
+) -> Described<'a, ServiceRevision> {
+    let arns = &request.daemon_revision_arns;
+    check_names("Daemon revisions", arns, ARNS_PER_DESCRIBE)?;
+    Ok(parts("daemon-revision", arns, view, |service, number| {
+        let id: DeploymentId = format!("ecs-svc/{number}").parse().ok()?;
+        service.records.revisions.get(&id).map(AsRef::as_ref)
+    }))
+}
+
+/// A status as the API spells it.
+pub fn status(status: ServiceDeploymentStatus) -> pb::DaemonDeploymentStatus {
+    match status {
+        ServiceDeploymentStatus::Pending => pb::DaemonDeploymentStatus::Pending,
+        ServiceDeploymentStatus::InProgress => pb::DaemonDeploymentStatus::InProgress,
+        ServiceDeploymentStatus::StopRequested => pb::DaemonDeploymentStatus::StopRequested,
+        ServiceDeploymentStatus::Stopped => pb::DaemonDeploymentStatus::Stopped,
+        ServiceDeploymentStatus::Successful => pb::DaemonDeploymentStatus::Successful,
+        ServiceDeploymentStatus::RollbackRequested | ServiceDeploymentStatus::RollbackInProgress => {
+            pb::DaemonDeploymentStatus::RollbackInProgress
+        }
+        ServiceDeploymentStatus::RollbackSuccessful => pb::DaemonDeploymentStatus::RollbackSuccessful,
+        ServiceDeploymentStatus::RollbackFailed => pb::DaemonDeploymentStatus::RollbackFailed,
+    }
+}
+
+/// A deleted daemon's parts are found for as long as its service is retained, so that a waiter sees how a deployment ended.
+fn parts<'a, T>(
+    kind: &str,
+    arns: &[String],
+    view: &'a State,
+    select: impl Fn(&'a Service, &str) -> Option<&'a T>,
+) -> (Vec<Part<'a, T>>, Vec<pb::Failure>) {
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    for arn in arns {
+        let part = daemon::part(kind, arn, view).and_then(|(key, id)| {
+            let service: &Service = view.service(&key)?;
+            Some(Part { service, part: select(service, id)? })
+        });
+        match part {
+            Some(part) => found.push(part),
+            None => failures.push(failure(arn.clone(), "MISSING", None)),
+        }
+    }
+    (found, failures)
+}

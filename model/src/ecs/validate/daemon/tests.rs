@@ -1,0 +1,178 @@
+//! Managed daemons from request to tasks, with the real service planner and agents that do as they are told.
+
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as pb;
+use serde_json::{Value as Json, json};
+
+use super::definition;
+use crate::command::Command;
+use crate::core::error::ApiError;
+use crate::core::id::{Ids, ServiceKey, ServiceName, TaskDefinitionKey};
+use crate::core::wire::Wire;
+use crate::ecs::attribute::Attributes;
+use crate::ecs::capacity_provider::ATTRIBUTE;
+use crate::ecs::cluster::Cluster;
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::plan::{reaper, service};
+use crate::ecs::service::Service;
+use crate::ecs::service::rollout::ServiceDeploymentStatus;
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::elbv2::address::Pool;
+use crate::fixture::{self, Machine};
+use crate::plan::Policy;
+use crate::state::{State, invariant};
+use crate::validate::Admission;
+use crate::validate::tests::json::message;
+use crate::validate::tests::world::with;
+
+mod requests;
+mod scheduling;
+
+const ARN: &str = "arn:aws:ecs:us-east-1:000000000000:daemon/default/logs";
+
+/// A cluster with the providers `a` and `b`, and the daemon task definition `logs:1`.
+struct World {
+    machine: Machine,
+    ids: Ids,
+    /// Tasks of this revision fail to start.
+    broken: Option<u32>,
+}
+
+impl World {
+    /// Hosts are numbered from 1, and each is in the provider at its position.
+    fn new(providers: &[&str]) -> Self {
+        let mut world = Self { machine: Machine::new(), ids: Ids::from_seed(1), broken: None };
+        let capacity_providers = ["a", "b", "FARGATE"].map(str::to_owned).to_vec();
+        let spec = Wire::new(pb::Cluster { capacity_providers, ..pb::Cluster::default() });
+        world.machine.must(Command::UpdateCluster(Cluster { spec, ..fixture::cluster() }));
+        for (number, provider) in (1..).zip(providers) {
+            world.join(number, provider);
+        }
+        world.register(json!({})).unwrap();
+        world
+    }
+
+    fn view(&self) -> &State {
+        &self.machine.state
+    }
+
+    fn join(&mut self, number: u128, provider: &str) {
+        self.machine.register(ContainerInstance {
+            attributes: Attributes::from_iter([(ATTRIBUTE, Some(provider))]),
+            registered_at: self.machine.now,
+            ..fixture::instance(number, "a", 1000, 1000)
+        });
+    }
+
+    fn admission(&mut self) -> Admission {
+        Admission {
+            now: self.machine.now,
+            ids: Ids::from_seed(self.ids.number()),
+            principal: "somebody".into(),
+            traceparent: None,
+            pool: Pool::default(),
+            domain: String::new(),
+            has_issuer: false,
+        }
+    }
+
+    fn register(&mut self, changes: Json) -> Result<TaskDefinitionKey, ApiError> {
+        let base = json!({"family": "logs", "containerDefinitions": [{"name": "main", "image": "x", "memory": 100}]});
+        let admission = self.admission();
+        let (key, command) = definition::register(&message(&with(&base, changes)), self.view(), &admission)?;
+        self.machine.must(command);
+        Ok(key)
+    }
+
+    fn delete_definition(&mut self, reference: &str) -> Result<(), ApiError> {
+        let (_, command) =
+            definition::delete(&message(&json!({"daemonTaskDefinition": reference})), self.view())?;
+        self.machine.must(command);
+        Ok(())
+    }
+
+    /// Whether a daemon was created.
+    fn create(&mut self, changes: Json) -> Result<bool, ApiError> {
+        let base =
+            json!({"daemonName": "logs", "daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["a"]});
+        let mut admission = self.admission();
+        let (_, command) = super::create(&message(&with(&base, changes)), self.view(), &mut admission)?;
+        Ok(command.map(|command| self.machine.must(command)).is_some())
+    }
+
+    fn update(&mut self, changes: Json) -> Result<(), ApiError> {
+        let base =
+            json!({"daemonArn": ARN, "daemonTaskDefinitionArn": "logs", "capacityProviderArns": ["a"]});
+        let mut admission = self.admission();
+        let (_, command) = super::update(&message(&with(&base, changes)), self.view(), &mut admission)?;
+        self.machine.must(command);
+        Ok(())
+    }
+
+    fn delete(&mut self) -> Result<(), ApiError> {
+        let (_, command) = super::delete(&message(&json!({"daemonArn": ARN})), self.view())?;
+        self.machine.must(command);
+        Ok(())
+    }
+
+    /// Runs the planners until they have nothing more to do at this time.
+    fn plan(&mut self) {
+        let (now, policy) = (self.machine.now, Policy::default());
+        let keys: Vec<ServiceKey> = self.view().services().map(|service| service.key.clone()).collect();
+        for _ in 0..20 {
+            let revision = self.machine.revision;
+            for key in &keys {
+                for command in service::plan(&self.machine.state, key, now, &policy, &mut self.ids).commands {
+                    self.machine.must(command);
+                }
+            }
+            for command in reaper::plan(self.view(), now, &policy).commands {
+                self.machine.must(command);
+            }
+            if self.machine.revision == revision {
+                return assert_eq!(invariant::check(self.view()), Vec::<String>::new());
+            }
+        }
+        panic!("the planners never come to rest");
+    }
+
+    /// Each second, the planners run and the agents obey.
+    fn run(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.plan();
+            let tasks: Vec<_> = self.view().tasks().filter(|task| !task.is_stopped()).cloned().collect();
+            for task in tasks.iter().filter(|task| !task.is_running()) {
+                let is_broken = task.definition.family.daemon().is_some()
+                    && Some(task.definition.revision) == self.broken;
+                if is_broken || task.desired == DesiredStatus::Stopped {
+                    self.machine.end(task.id);
+                } else {
+                    self.machine.run(task.id);
+                }
+            }
+            self.machine.now = self.machine.now.plus(Duration::from_secs(1));
+        }
+    }
+
+    fn daemon(&self) -> &Service {
+        let key = ServiceKey { name: ServiceName::of_daemon("logs"), ..fixture::service_key("") };
+        self.view().service(&key).unwrap()
+    }
+
+    fn status(&self) -> ServiceDeploymentStatus {
+        self.daemon().records.deployments.back().unwrap().status
+    }
+
+    fn tasks(&self) -> Vec<&Task> {
+        self.view().tasks_of(&self.daemon().key).map(AsRef::as_ref).filter(|task| task.is_running()).collect()
+    }
+
+    /// The host and revision of each running task, by host.
+    fn running(&self) -> Vec<(u128, u32)> {
+        let mut running: Vec<_> =
+            self.tasks().iter().map(|task| (task.instance.number(), task.definition.revision)).collect();
+        running.sort_unstable();
+        running
+    }
+}
