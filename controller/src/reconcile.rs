@@ -27,7 +27,10 @@ use crate::store::metrics::OfRegion;
 
 /// Reconcilers that evaluate users' queries over metrics on disk. They plan on a blocking thread, so that many or slow
 /// queries cannot delay Raft.
-const READ_METRICS: [&str; 2] = ["alarm", "autoscaling"];
+const READ_METRICS: [&str; 3] = ["alarm", "autoscaling", "group-scaling"];
+
+/// The reconciler that may pack thousands of tasks in a round. It plans on a blocking thread too.
+const PACKS_TASKS: &str = "capacity";
 
 /// How soon to look again after a proposal that did not get through.
 const RETRY: Duration = Duration::from_millis(200);
@@ -44,6 +47,9 @@ pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::Live>>
 
 /// The last minutes of a service that scales by itself.
 pub type Loads = Arc<dyn Fn(&State, &ServiceKey, Timestamp) -> Vec<Sample> + Send + Sync>;
+
+/// The last minutes of an Auto Scaling group that has a target tracking policy.
+pub type GroupLoads = Arc<dyn Fn(&State, &str, Timestamp) -> Vec<Sample> + Send + Sync>;
 
 /// The metrics of a region.
 pub type Measured = Arc<dyn Fn(&State) -> OfRegion + Send + Sync>;
@@ -67,6 +73,8 @@ pub struct Context {
     pub holders: Holders,
     /// How busy services are.
     pub loads: Loads,
+    /// How busy groups are.
+    pub group_loads: GroupLoads,
     /// What was measured.
     pub measured: Measured,
 }
@@ -180,7 +188,7 @@ async fn round<K: berth_process::reconcile::Key>(
 ) -> Outcome {
     let now = context.proposer.now();
     let view = (context.view)().in_region(key.region.as_ref());
-    let plan = if READ_METRICS.contains(&name) {
+    let plan = if READ_METRICS.contains(&name) || name == PACKS_TASKS {
         let (context, view, key) = (context.clone(), view.clone(), key.key.clone());
         let planned = tokio::task::spawn_blocking(move || plan(&context, &view, &key, now)).await;
         match planned.map_err(tokio::task::JoinError::try_into_panic) {

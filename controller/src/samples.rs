@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use berth_model::application_autoscaling::sample::{Sample, Use};
 use berth_model::application_autoscaling::target_tracking::{PERIOD, WINDOW};
+use berth_model::autoscaling::plan::scaling;
 use berth_model::core::id::{InstanceId, Region, ServiceKey, TaskId};
 use berth_model::core::time::Timestamp;
 use berth_model::state::State;
@@ -31,6 +32,8 @@ struct Inner {
     uses: BTreeMap<TaskId, (Instant, wire::TaskSample)>,
     hosts: BTreeMap<InstanceId, (Instant, wire::HostSample)>,
     series: BTreeMap<(Option<Region>, ServiceKey), Series>,
+    /// The last minutes of each Auto Scaling group that has a target tracking policy.
+    groups: BTreeMap<(Option<Region>, String), VecDeque<Sample>>,
 }
 
 /// What agents said, on its way to the leader.
@@ -122,6 +125,28 @@ impl Samples {
     /// Forgets everything.
     pub fn reset(&self) {
         *self.0.lock() = Inner::default();
+    }
+
+    /// The last minutes of an Auto Scaling group, with this moment.
+    pub fn of_group(&self, view: &State, name: &str, now: Timestamp) -> Vec<Sample> {
+        let Inner { hosts, groups, .. } = &mut *self.0.lock();
+        groups.retain(|_, samples| samples.back().is_some_and(|last| now.since(last.at) < WINDOW));
+        let used = |id| {
+            hosts.get(&id).filter(|(at, _)| at.elapsed() <= FRESH).map(|(_, host)| (host.cpu, host.memory))
+        };
+        let key = (view.region().cloned(), name.to_owned());
+        let Some(sample) = view.asg().group(name).and_then(|group| scaling::sample(view, group, used, now))
+        else {
+            groups.remove(&key);
+            return Vec::new();
+        };
+        let samples = groups.entry(key).or_default();
+        // A clock that was set back makes samples of the future.
+        samples.retain(|sample| sample.at <= now && now.since(sample.at) < WINDOW);
+        if samples.back().is_none_or(|last| now.since(last.at) >= PERIOD / 2) {
+            samples.push_back(sample);
+        }
+        samples.iter().cloned().collect()
     }
 
     /// The last minutes of a service, with this moment.

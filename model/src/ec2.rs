@@ -1,9 +1,13 @@
-//! EC2: task addresses, subnets and security groups.
+//! EC2: task addresses, subnets, security groups and launch templates.
 
 pub(crate) mod apply;
+pub mod image;
+pub mod instance_type;
+pub mod launch_template;
 pub mod limits;
 pub mod network;
 pub mod security_group;
 pub mod subnet;
+pub mod user_data;
 pub mod validate;
 pub mod view;

@@ -61,6 +61,13 @@ pub fn text(text: &str) -> usize {
     read.into_iter().filter(|is| *is).count()
 }
 
+/// Any bytes as user data: the settings in it are read or rejected, and have no part that only running it would produce.
+pub fn user_data(bytes: &[u8]) {
+    if let Ok(settings) = crate::ec2::user_data::settings(bytes) {
+        assert!(settings.cluster.is_none_or(|cluster| !cluster.contains('\0')), "{bytes:?}");
+    }
+}
+
 /// Any bytes as an entry of the log: it is refused, or reads again as it was read.
 pub fn entry(bytes: &[u8]) {
     if let Ok(entry) = Envelope::decode(bytes) {

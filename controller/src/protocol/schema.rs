@@ -189,6 +189,7 @@ struct Options {
     aws_name: ExtensionDescriptor,
     bare_list: ExtensionDescriptor,
     shown_empty: ExtensionDescriptor,
+    request_name: ExtensionDescriptor,
 }
 
 struct Builder<'a> {
@@ -216,6 +217,7 @@ impl Options {
             aws_name: extension("berth.options.v1.aws_name"),
             bare_list: extension("berth.options.v1.bare_list"),
             shown_empty: extension("berth.options.v1.shown_empty"),
+            request_name: extension("berth.options.v1.request_name"),
         }
     }
 }
@@ -231,7 +233,13 @@ impl Builder<'_> {
         let mut members: Vec<_> = known.map(|field| self.member(&field, is_answer)).collect();
         members.sort_by_key(|member| member.number);
         let places = || members.iter().enumerate();
-        let by_json_name = places().map(|(index, member)| (member.json_name.clone(), index)).collect();
+        let request_names = places().filter_map(|(index, member)| {
+            let field = message.get_field(member.number)?;
+            let name: Box<str> = field.options().get_extension(&self.options.request_name).as_str()?.into();
+            (!name.is_empty()).then_some((name, index))
+        });
+        let json_names = places().map(|(index, member)| (member.json_name.clone(), index));
+        let by_json_name = json_names.chain(request_names).collect();
         let last = members.last().map_or(0, |member| member.number);
         let by_number = (0..=last).map(|number| members.iter().position(|member| member.number == number));
         let absent = self.absent.get(message.full_name()).cloned().unwrap_or_default();

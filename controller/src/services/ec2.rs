@@ -6,7 +6,9 @@ use tonic::Request;
 
 use crate::api::handlers::{Answer, Handlers};
 
+mod catalog;
 pub(super) mod definition;
+mod launch_template;
 mod permissions;
 mod render;
 mod security_group;
@@ -22,7 +24,7 @@ impl Networks for Handlers {
     ) -> Answer<pb::DescribeAvailabilityZonesResponse> {
         let answer = self.read(request, |request, view| {
             let asked = Asked { ids: &request.zone_names, filters: &request.filters, ..Asked::default() };
-            let (availability_zones, _) = select(render::zones(view), &asked)?;
+            let (availability_zones, _) = select(render::zones(view, &self.drivers()), &asked)?;
             Ok(pb::DescribeAvailabilityZonesResponse { availability_zones })
         });
         answer.await
@@ -58,7 +60,7 @@ impl Networks for Handlers {
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
-            let (subnets, next_token) = select(render::subnets(view, range), &asked)?;
+            let (subnets, next_token) = select(render::subnets(view, &self.drivers(), range), &asked)?;
             Ok(pb::DescribeSubnetsResponse { subnets, next_token })
         });
         answer.await
@@ -115,6 +117,20 @@ impl Networks for Handlers {
             Ok(pb::DescribeRouteTablesResponse { route_tables, next_token })
         });
         answer.await
+    }
+
+    async fn describe_instance_types(
+        &self,
+        request: Request<pb::DescribeInstanceTypesRequest>,
+    ) -> Answer<pb::DescribeInstanceTypesResponse> {
+        self.read(request, |request, _| catalog::instance_types(request, &self.drivers())).await
+    }
+
+    async fn describe_images(
+        &self,
+        request: Request<pb::DescribeImagesRequest>,
+    ) -> Answer<pb::DescribeImagesResponse> {
+        self.read(request, |request, view| catalog::images(request, view, &self.drivers())).await
     }
 
     async fn describe_instances(

@@ -3,4 +3,5 @@
 pub(super) mod definition;
 mod parameter;
 mod permissions;
+mod public;
 mod session;

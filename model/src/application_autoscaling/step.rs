@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cloudwatch::{Alarm, Subject};
+
 /// What a policy does when an alarm asks it to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Steps {
@@ -133,6 +135,26 @@ impl Steps {
             Adjustment::Percent => capacity + self.share(capacity * adjustment),
         };
         u32::try_from(count.max(0)).unwrap_or(u32::MAX)
+    }
+
+    /// Whether a step applies at this distance from the threshold.
+    pub fn covers(&self, distance: f64) -> bool {
+        self.steps.iter().any(|step| step.holds(distance))
+    }
+
+    /// How far the newest data points of an alarm are from its threshold.
+    pub fn distance(&self, alarm: &Alarm) -> Option<f64> {
+        let Subject::Figures(watch) = &alarm.subject else { return None };
+        let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
+        let recent = &alarm.standing.recent;
+        let recent = &recent[recent.len().saturating_sub(needed)..];
+        let count = u32::try_from(recent.len()).ok().filter(|count| *count > 0)?;
+        let value = match self.aggregation {
+            Aggregation::Average => recent.iter().sum::<f64>() / f64::from(count),
+            Aggregation::Minimum => recent.iter().copied().fold(f64::INFINITY, f64::min),
+            Aggregation::Maximum => recent.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+        };
+        Some(value - watch.threshold)
     }
 
     /// A number of tasks, of hundredths of them: what is less than one is one, and the rest is cut.

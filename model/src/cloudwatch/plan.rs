@@ -5,7 +5,6 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use crate::application_autoscaling::step::{Aggregation, Steps};
 use crate::application_autoscaling::{
     Activity, Cause, Command as Scale, Policy, Rule as Kind, Scaling, Target,
 };
@@ -81,6 +80,10 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
                 let scaling = muted_by.is_none().then(|| step(view, alarm, action, now, ids)).flatten();
                 plan.commands
                     .extend(scaling.map(|scaling| Command::Autoscaling(Box::new(Scale::Scale(scaling)))));
+                continue;
+            }
+            // The planner of the group's policies reads the alarm itself.
+            if view.asg().scaling.policy_at(action, view.scope()).is_some() {
                 continue;
             }
             let failure = match muted_by {
@@ -218,7 +221,7 @@ fn step(view: &State, alarm: &Alarm, action: &str, now: Timestamp, ids: &mut Ids
     let (target, name, policy) = policy(view, action)?;
     let Kind::Step(steps) = &policy.rule else { return None };
     let service = view.service(&target.service).filter(|service| service.status == ServiceStatus::Active)?;
-    let distance = distance(steps, alarm)?;
+    let distance = steps.distance(alarm)?;
     let last = view.autoscaling().activities(&target.service).find(|activity| {
         matches!(&activity.cause, Cause::Policy { name: of, .. } if of == name) && activity.obstacle.is_none()
     });
@@ -255,21 +258,6 @@ fn policy<'a>(view: &'a State, arn: &str) -> Option<(&'a Target, &'a str, &'a Po
         (target.policy_arn(name, policy, view.scope()) == arn).then_some((target, name.as_str(), policy))
     };
     view.autoscaling().targets().find_map(of)
-}
-
-/// How far the newest figures of an alarm are from its threshold.
-fn distance(steps: &Steps, alarm: &Alarm) -> Option<f64> {
-    let Subject::Figures(watch) = &alarm.subject else { return None };
-    let needed = usize::try_from(watch.need.of).unwrap_or(usize::MAX);
-    let recent = &alarm.standing.recent;
-    let recent = &recent[recent.len().saturating_sub(needed)..];
-    let count = u32::try_from(recent.len()).ok().filter(|count| *count > 0)?;
-    let figure = match steps.aggregation {
-        Aggregation::Average => recent.iter().sum::<f64>() / f64::from(count),
-        Aggregation::Minimum => recent.iter().copied().fold(f64::INFINITY, f64::min),
-        Aggregation::Maximum => recent.iter().copied().fold(f64::NEG_INFINITY, f64::max),
-    };
-    Some(figure - watch.threshold)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::ec2::security_group::SecurityGroup;
 
+pub(crate) mod launch_template;
+
 /// Void unless its generation is the next.
 pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
     let current = context.state.security_groups.get(&group.id).map_or(0, |known| known.generation);

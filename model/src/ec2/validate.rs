@@ -13,6 +13,7 @@ use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
+pub mod launch_template;
 pub mod permission;
 
 /// Characters of a name and of a description. Source: EC2 API, `CreateSecurityGroup`.

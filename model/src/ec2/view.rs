@@ -7,7 +7,9 @@ use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::state::State;
 
 pub mod fleet;
+pub mod launch_template;
 pub mod subnet;
+pub mod zone;
 
 // === impl State ===
 

@@ -22,6 +22,12 @@ pub const AVAILABILITY_ZONE: &str = "ecs.availability-zone";
 #[serde(transparent)]
 pub struct Attributes(Arc<BTreeMap<String, Option<String>>>);
 
+/// Whether a text can be the name of an attribute. Source: ECS API, `Attribute`.
+pub fn is_name(text: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/\\.".contains(&byte);
+    (1..=128).contains(&text.len()) && text.bytes().all(allowed)
+}
+
 // === impl Attributes ===
 
 impl Attributes {

@@ -173,11 +173,19 @@ pub(crate) fn parameter(reference: &str, view: &State) -> Resource {
     match parameters::find(reference, view).or_else(selected) {
         Some(found) => Resource::new(view.scope().parameter(&found.name)).tags(&found.tags),
         None => {
+            if let Some(name) = berth_model::ec2::image::public_name(reference) {
+                return Resource::new(public_parameter(name, view));
+            }
             let in_arn = reference.split_once(":parameter/").filter(|(start, _)| start.starts_with("arn:"));
             let name = in_arn.map_or(reference, |(_, name)| name);
             Resource::new(view.scope().parameter(name.split(':').next().unwrap_or(name)))
         }
     }
+}
+
+/// The ARN of one of AWS's public parameters, which has no account.
+pub(crate) fn public_parameter(name: &str, view: &State) -> String {
+    format!("arn:{}:ssm:{}::parameter{name}", view.scope().partition, view.scope().region)
 }
 
 /// A log group, or with `stream` one of its streams. As on AWS, the group's ARN ends with `:log-stream:`.

@@ -20,6 +20,7 @@ use crate::store::metrics::{MetricStore, minute};
 use crate::traffic::Heard;
 
 mod clusters;
+mod groups;
 mod insights;
 mod load_balancers;
 mod points;
@@ -101,6 +102,7 @@ impl Seen {
             points.region.clone_from(&region.scope().region);
             points.of_clusters(region, &ended);
             points.insights(region, &ended);
+            points.of_groups(region, &view.asg().drivers, &ended);
             self.counted.tell(&mut points, region, reports);
         }
         self.counted.retain(reports);

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![
+        pb::launch_templates_server::LaunchTemplatesServer,
         pb::networks_server::NetworksServer,
         pb::security_groups_server::SecurityGroupsServer,
         pb::tags_server::TagsServer
@@ -38,4 +39,13 @@ request_scope! {
     ChangeRulesRequest,
     DescribeSecurityGroupRulesRequest,
     DescribeTagsRequest,
+    DescribeInstanceTypesRequest,
+    DescribeImagesRequest,
+    CreateLaunchTemplateRequest,
+    DescribeLaunchTemplatesRequest,
+    ModifyLaunchTemplateRequest,
+    DeleteLaunchTemplateRequest,
+    CreateLaunchTemplateVersionRequest,
+    DescribeLaunchTemplateVersionsRequest,
+    DeleteLaunchTemplateVersionsRequest,
 }

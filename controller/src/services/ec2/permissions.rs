@@ -1,10 +1,13 @@
 //! What each operation of EC2 needs of its caller.
 
+use berth_model::ec2::image;
 use berth_model::ec2::validate::permission::{known, tagged};
+use berth_model::ec2::view::launch_template::find;
+use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 
-use crate::api::authorization::resources::security_group;
-use crate::api::authorization::{Needs, Operations, declare};
+use crate::api::authorization::resources::{arn, parameter, security_group};
+use crate::api::authorization::{Needs, Operations, Resource, declare};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("ec2");
@@ -18,7 +21,12 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeRouteTables",
         "DescribeInstances",
         "DescribeTags",
+        "DescribeInstanceTypes",
+        "DescribeImages",
+        "DescribeLaunchTemplates",
+        "DescribeLaunchTemplateVersions",
     ]);
+    launch_templates(operations);
     declare!(operations, CreateSecurityGroupRequest, |request, needs| {
         let tags = request.tag_specifications.iter().flat_map(|specification| &specification.tags);
         needs.request_tags(tags.map(|tag| (tag.key(), tag.value())));
@@ -40,8 +48,50 @@ pub(super) fn declare(operations: &mut Operations) {
     declare!(operations, CreateTagsRequest | DeleteTagsRequest, |request, needs| {
         let view = needs.view;
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
-        needs.on_each(&request.resources, |id| security_group(tagged(id, view).ok(), view));
+        needs.on_each(&request.resources, |id| match view.launch_templates().by_id(id) {
+            Some(_) => launch_template(Some(id), None, view),
+            None => security_group(tagged(id, view).ok(), view),
+        });
     });
+}
+
+fn launch_templates(operations: &mut Operations) {
+    declare!(operations, CreateLaunchTemplateRequest, |request, needs| {
+        let tags = request.tag_specifications.iter().flat_map(|specification| &specification.tags);
+        needs.request_tags(tags.map(|tag| (tag.key(), tag.value())));
+        needs.on(launch_template(None, None, needs.view));
+        contents(request.launch_template_data.as_ref(), needs);
+    });
+    declare!(operations, CreateLaunchTemplateVersionRequest, |request, needs| {
+        let (id, name) = (request.launch_template_id.as_deref(), request.launch_template_name.as_deref());
+        needs.on(launch_template(id, name, needs.view));
+        contents(request.launch_template_data.as_ref(), needs);
+    });
+    declare!(
+        operations,
+        ModifyLaunchTemplateRequest | DeleteLaunchTemplateRequest | DeleteLaunchTemplateVersionsRequest,
+        |request, needs| {
+            let (id, name) = (request.launch_template_id.as_deref(), request.launch_template_name.as_deref());
+            needs.on(launch_template(id, name, needs.view));
+        }
+    );
+}
+
+/// User data runs as root on the machines of every group that follows the template.
+fn contents(data: Option<&pb::LaunchTemplateData>, needs: &mut Needs<'_>) {
+    needs.key("berth:host-access", true);
+    let reference = data.and_then(|data| data.image_id().strip_prefix(image::ALIAS));
+    if let Some(private) = reference.filter(|reference| image::public_name(reference).is_none()) {
+        needs.also("ssm:GetParameters", parameter(private, needs.view));
+    }
+}
+
+/// The id in its ARN is `*` if it does not exist.
+fn launch_template(id: Option<&str>, name: Option<&str>, view: &State) -> Resource {
+    let found = find(id, name, view).ok();
+    let id = found.map_or("*", |template| &template.id);
+    let tags = found.into_iter().flat_map(|template| &template.tags);
+    Resource::new(arn("ec2", format_args!("launch-template/{id}"), view)).tags(tags)
 }
 
 fn group(id: Option<&str>, name: Option<&str>, needs: &mut Needs<'_>) {

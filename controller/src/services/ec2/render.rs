@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_model::autoscaling::machine::Phase;
+use berth_model::autoscaling::{Drivers, Machine};
 use berth_model::ec2::network::{Block, hardware_address, hardware_text, host_name, interface_id};
 use berth_model::ec2::security_group::{Peer, Rule, SecurityGroup};
 use berth_model::ec2::subnet;
 use berth_model::ec2::validate::permission::{self, Direction};
+use berth_model::ec2::view::zone;
 use berth_model::ecs::attribute::CPU_ARCHITECTURE;
 use berth_model::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use berth_model::ecs::task::Task;
@@ -18,7 +21,7 @@ const AVAILABLE: &str = "available";
 /// A group that nobody made, and that restricts nothing. EC2 has one in every VPC, and tools look for it.
 const DEFAULT_GROUP: &str = "default";
 
-pub(super) fn zones(view: &State) -> Vec<pb::AvailabilityZone> {
+pub(super) fn zones(view: &State, drivers: &Drivers) -> Vec<pb::AvailabilityZone> {
     let zone = |name: &str| pb::AvailabilityZone {
         zone_name: Some(name.to_owned()),
         zone_id: Some(name.to_owned()),
@@ -27,7 +30,7 @@ pub(super) fn zones(view: &State) -> Vec<pb::AvailabilityZone> {
         zone_type: Some("availability-zone".to_owned()),
         opt_in_status: Some("opt-in-not-required".to_owned()),
     };
-    zone_names(view).into_iter().map(zone).collect()
+    zone::names(view, drivers).iter().map(String::as_str).map(zone).collect()
 }
 
 pub(super) fn vpc(view: &State, range: Block) -> pb::Vpc {
@@ -42,7 +45,7 @@ pub(super) fn vpc(view: &State, range: Block) -> pb::Vpc {
     }
 }
 
-pub(super) fn subnets(view: &State, range: Block) -> Vec<pb::Subnet> {
+pub(super) fn subnets(view: &State, drivers: &Drivers, range: Block) -> Vec<pb::Subnet> {
     let scope = view.scope();
     let subnet = |zone: &str| {
         let id = subnet::id("subnet", zone);
@@ -64,7 +67,7 @@ pub(super) fn subnets(view: &State, range: Block) -> Vec<pb::Subnet> {
             tags: named(zone),
         }
     };
-    zone_names(view).into_iter().map(subnet).collect()
+    zone::names(view, drivers).iter().map(String::as_str).map(subnet).collect()
 }
 
 pub(super) fn security_groups(view: &State) -> Vec<pb::SecurityGroup> {
@@ -230,15 +233,56 @@ pub(super) fn route_table(view: &State, range: Block) -> pb::RouteTable {
     }
 }
 
-/// The hosts, each a reservation of its own.
+/// The machines of groups and the other hosts, each a reservation of its own.
 pub(super) fn reservations(view: &State) -> Vec<pb::Reservation> {
-    let there = view.instances().filter(|instance| instance.status != InstanceStatus::Inactive);
-    let reservation = |instance: &std::sync::Arc<ContainerInstance>| pb::Reservation {
-        reservation_id: Some(format!("r-{}", instance.id)),
+    let reservation = |id: &str, instance: pb::Instance| pb::Reservation {
+        reservation_id: Some(format!("r-{id}")),
         owner_id: Some(view.scope().account.clone()),
-        instances: vec![self::instance(instance, view)],
+        instances: vec![instance],
     };
-    there.map(reservation).collect()
+    let launched: BTreeSet<&str> = view.asg().machines().map(|machine| machine.id.as_str()).collect();
+    let hosts = view.instances().filter(|instance| {
+        instance.status != InstanceStatus::Inactive && !launched.contains(instance.spec.ec2_instance_id())
+    });
+    let hosts = hosts.map(|host| reservation(&host.id.to_string(), instance(host, view)));
+    let machines = view.asg().machines();
+    hosts
+        .chain(machines.map(|one| reservation(one.id.trim_start_matches("i-"), machine(one, view))))
+        .collect()
+}
+
+fn machine(machine: &Machine, view: &State) -> pb::Instance {
+    let spec = &machine.spec;
+    let host = berth_model::autoscaling::view::host(view, machine).map(|host| instance(host, view));
+    let host = host.unwrap_or_default();
+    let (code, state) = match machine.phase {
+        Phase::Planned | Phase::Creating => (0, "pending"),
+        Phase::Running | Phase::Joined | Phase::Draining => (16, "running"),
+        Phase::Deleting => (32, "shutting-down"),
+    };
+    let mut all = spec.tags.clone();
+    all.insert("aws:autoscaling:groupName".to_owned(), machine.group.clone());
+    if let Some((id, version)) = &spec.template {
+        all.insert("aws:ec2launchtemplate:id".to_owned(), id.clone());
+        all.insert("aws:ec2launchtemplate:version".to_owned(), version.to_string());
+    }
+    pb::Instance {
+        instance_id: Some(machine.id.clone()),
+        instance_type: Some(spec.instance_type.clone()),
+        image_id: Some(spec.image_id.clone()),
+        state: Some(pb::InstanceState { code: Some(code), name: Some(state.to_owned()) }),
+        private_ip_address: host.private_ip_address.or_else(|| machine.address.clone()),
+        private_dns_name: Some(machine.id.clone()),
+        launch_time: Some(machine.created_at.to_message()),
+        placement: Some(pb::InstancePlacement {
+            availability_zone: Some(spec.zone.clone()),
+            tenancy: Some("default".to_owned()),
+        }),
+        architecture: host.architecture,
+        subnet_id: Some(subnet::id("subnet", &spec.zone)),
+        vpc_id: Some(vpc_id(view)),
+        tags: tags(&all),
+    }
 }
 
 fn instance(instance: &ContainerInstance, view: &State) -> pb::Instance {
@@ -261,14 +305,18 @@ fn instance(instance: &ContainerInstance, view: &State) -> pb::Instance {
         subnet_id: (!zone.is_empty()).then(|| subnet::id("subnet", zone)),
         vpc_id: Some(vpc_id(view)),
         tags: instance.spec.tags.iter().map(tag).collect(),
+        instance_type: instance.attribute("ecs.instance-type").map(str::to_owned),
+        image_id: instance.attribute("ecs.ami-id").map(str::to_owned),
     }
 }
 
 /// Every tag that EC2 tells.
-pub(super) fn tag_descriptions(view: &State) -> Vec<pb::TagDescription> {
+pub(super) fn tag_descriptions(view: &State, drivers: &Drivers) -> Vec<pb::TagDescription> {
     let vpc = ("vpc", vpc_id(view), named(&view.scope().region));
-    let zones = zone_names(view).into_iter();
-    let subnets = zones.map(|zone| ("subnet", subnet::id("subnet", zone), named(zone)));
+    let zones = zone::names(view, drivers).into_iter();
+    let subnets = zones.map(|zone| ("subnet", subnet::id("subnet", &zone), named(&zone)));
+    let templates = view.launch_templates().iter();
+    let of_templates = templates.map(|one| ("launch-template", one.id.clone(), tags(&one.tags)));
     let of_groups =
         view.security_groups().map(|group| ("security-group", group.id.clone(), tags(&group.tags)));
     let instances = reservations(view).into_iter().flat_map(|reservation| reservation.instances);
@@ -282,7 +330,8 @@ pub(super) fn tag_descriptions(view: &State) -> Vec<pb::TagDescription> {
         };
         tags.into_iter().map(describe).collect::<Vec<_>>()
     };
-    std::iter::once(vpc).chain(subnets).chain(of_groups).chain(of_instances).flat_map(describe).collect()
+    let all = std::iter::once(vpc).chain(subnets).chain(of_groups).chain(of_templates).chain(of_instances);
+    all.flat_map(describe).collect()
 }
 
 /// What people see as a name in EC2, and tools look for.
@@ -303,10 +352,4 @@ pub(super) fn group_arn(view: &State, id: &str) -> String {
 
 fn vpc_id(view: &State) -> String {
     subnet::id("vpc", &view.scope().region)
-}
-
-/// Where instances are. One that does not say is somewhere in the region.
-fn zone_names(view: &State) -> BTreeSet<&str> {
-    let there = view.instances().filter(|instance| instance.status != InstanceStatus::Inactive);
-    there.map(|instance| instance.zone()).filter(|zone| !zone.is_empty()).collect()
 }

@@ -41,6 +41,11 @@ pub(super) trait Listed: Default {
 
     /// The values that a filter compares; `None` when there is no such filter.
     fn values(&self, filter: &str) -> Option<Vec<&str>>;
+
+    /// The same for a filter that compares a number.
+    fn number(&self, _filter: &str) -> Option<i64> {
+        None
+    }
 }
 
 /// Those that were asked for, by id, and where to go on.
@@ -95,7 +100,7 @@ pub(super) fn named(
 
 fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
     let name = filter.name();
-    if !is_of_tags(name) && T::default().values(name).is_none() {
+    if !is_of_tags(name) && T::default().values(name).is_none() && T::default().number(name).is_none() {
         return Err(ApiError::invalid(format!("The filter '{name}' is invalid")));
     }
     if filter.values.is_empty() {
@@ -117,6 +122,9 @@ fn is_of_tags(filter: &str) -> bool {
 }
 
 fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
+    if let Some(number) = one.number(filter.name()) {
+        return filter.values.iter().any(|pattern| is_like(&number.to_string(), pattern));
+    }
     let values = match filter.name() {
         "tag-key" => one.tags().iter().map(pb::Tag::key).collect(),
         name => match name.strip_prefix("tag:") {
@@ -127,7 +135,7 @@ fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
     values.iter().any(|value| filter.values.iter().any(|pattern| is_like(value, pattern)))
 }
 
-const fn text_of(truth: bool) -> &'static str {
+pub(super) const fn text_of(truth: bool) -> &'static str {
     if truth { "true" } else { "false" }
 }
 
@@ -290,6 +298,8 @@ impl Listed for pb::Reservation {
                 |one| one.placement.as_ref().map_or("", pb::InstancePlacement::availability_zone)
             }
             "architecture" => pb::Instance::architecture,
+            "instance-type" => pb::Instance::instance_type,
+            "image-id" => pb::Instance::image_id,
             "subnet-id" => pb::Instance::subnet_id,
             "vpc-id" => pb::Instance::vpc_id,
             _ => return None,

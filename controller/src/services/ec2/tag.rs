@@ -1,6 +1,7 @@
 //! Tags as EC2 has them: the handlers. Those of hosts are told here, and put with the calls of ECS.
 
-use berth_model::ec2::validate::permission as validate;
+use berth_model::ec2::validate::{launch_template, permission as validate};
+use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::tags_server::Tags;
 use tonic::{Request, Response};
@@ -15,8 +16,12 @@ impl Tags for Handlers {
     async fn create_tags(&self, request: Request<pb::CreateTagsRequest>) -> Answer<pb::CreateTagsResponse> {
         self.check(&request, &request.get_ref().resources).await?;
         for one in each(request, |request: &pb::CreateTagsRequest| request.resources.clone()) {
-            let put = |(id, request): &(String, pb::CreateTagsRequest), view: &_, _: &mut _| {
-                validate::put_tags(id, &request.tags, view)
+            let put = |(id, request): &(String, pb::CreateTagsRequest), view: &State, _: &mut _| match view
+                .launch_templates()
+                .by_id(id)
+            {
+                Some(template) => launch_template::put_tags(template, &request.tags),
+                None => validate::put_tags(id, &request.tags, view),
             };
             self.change(one, put, |(), _| Ok(())).await?;
         }
@@ -26,8 +31,12 @@ impl Tags for Handlers {
     async fn delete_tags(&self, request: Request<pb::DeleteTagsRequest>) -> Answer<pb::DeleteTagsResponse> {
         self.check(&request, &request.get_ref().resources).await?;
         for one in each(request, |request: &pb::DeleteTagsRequest| request.resources.clone()) {
-            let remove = |(id, request): &(String, pb::DeleteTagsRequest), view: &_, _: &mut _| {
-                validate::remove_tags(id, &request.tags, view)
+            let remove = |(id, request): &(String, pb::DeleteTagsRequest), view: &State, _: &mut _| match view
+                .launch_templates()
+                .by_id(id)
+            {
+                Some(template) => launch_template::remove_tags(template, &request.tags),
+                None => validate::remove_tags(id, &request.tags, view),
             };
             self.change(one, remove, |(), _| Ok(())).await?;
         }
@@ -45,7 +54,7 @@ impl Tags for Handlers {
                 next_token: request.next_token.as_deref(),
                 ..Asked::default()
             };
-            let (tags, next_token) = select(render::tag_descriptions(view), &asked)?;
+            let (tags, next_token) = select(render::tag_descriptions(view, &self.drivers()), &asked)?;
             Ok(pb::DescribeTagsResponse { tags, next_token })
         });
         answer.await
@@ -58,7 +67,8 @@ impl Handlers {
     /// All of them, before the first is changed.
     async fn check<Q>(&self, request: &Request<Q>, resources: &[String]) -> Result<(), Error> {
         let view = self.shared().linearized_view(Chosen::of(request.extensions())).await?;
-        resources.iter().try_for_each(|id| validate::tagged(id, &view).map(|_| ()))?;
+        let mut others = resources.iter().filter(|id| view.launch_templates().by_id(id).is_none());
+        others.try_for_each(|id| validate::tagged(id, &view).map(|_| ()))?;
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use berth_model::core::error::{ApiError, Exception};
+use berth_model::ec2::image;
 use berth_model::ssm::parameter::{Parameter, ParameterType, ParameterVersion};
 use berth_model::ssm::validate::parameter as validate;
 use berth_model::state::State;
@@ -10,6 +11,7 @@ use berth_proto::ssm::v1 as pb;
 use berth_proto::ssm::v1::parameters_server::Parameters;
 use tonic::Request;
 
+use super::public;
 use crate::api::handlers::{Answer, Handlers, Shared};
 
 impl Parameters for Handlers {
@@ -68,6 +70,9 @@ impl Parameters for Handlers {
     ) -> Answer<pb::GetParametersByPathResponse> {
         let shared = self.shared();
         self.read(request, |request, view| {
+            if image::public_name(request.path()).is_some() {
+                return public::by_path(request, view);
+            }
             let page = validate::by_path(request, view)?;
             let decrypted = request.with_decryption();
             let render = |found: &Arc<Parameter>| {
@@ -218,6 +223,9 @@ impl Shared {
     }
 
     fn parameter(&self, reference: &str, decrypted: bool, view: &State) -> Result<pb::Parameter, ApiError> {
+        if let Some(parameter) = public::get(reference, view) {
+            return Ok(parameter);
+        }
         let (known, version, selector) = validate::select(reference, view)?;
         self.render(known, version, selector, decrypted, view)
     }

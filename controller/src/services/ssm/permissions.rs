@@ -1,5 +1,6 @@
 //! What each operation of Systems Manager needs of its caller.
 
+use berth_model::ec2::image;
 use berth_model::ssm::validate::session;
 use berth_proto::ssm::v1 as pb;
 
@@ -59,6 +60,9 @@ fn parameters(operations: &mut Operations) {
     // As on AWS, the right to a path is the right to everything below it.
     declare!(operations, GetParametersByPathRequest, |request, needs| {
         needs.key("ssm:Recursive", request.recursive());
+        if let Some(public) = image::public_name(request.path()) {
+            return needs.on(parameter(public, needs.view));
+        }
         let path = request.path().strip_prefix('/').unwrap_or_else(|| request.path());
         needs.on(Resource::new(resources::arn("ssm", format_args!("parameter/{path}"), needs.view)));
     });

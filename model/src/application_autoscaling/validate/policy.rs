@@ -98,7 +98,7 @@ fn tracking(
     })
 }
 
-fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> {
+pub(crate) fn steps(given: &pb::StepScalingPolicyConfiguration) -> Result<Steps, ApiError> {
     let adjustment = match given.adjustment_type() {
         "ChangeInCapacity" => Adjustment::Change,
         "PercentChangeInCapacity" => Adjustment::Percent,
@@ -218,7 +218,7 @@ fn customized(given: &pb::CustomizedMetricSpecification, target: &Target) -> Res
 }
 
 /// What people send, or compute from what is known.
-fn queries(given: &pb::CustomizedMetricSpecification) -> Result<Metric, ApiError> {
+pub(crate) fn queries(given: &pb::CustomizedMetricSpecification) -> Result<Metric, ApiError> {
     let dimension = |dimension: &pb::MetricDimension| watch::Dimension {
         name: dimension.name.clone(),
         value: dimension.value.clone(),

@@ -130,12 +130,14 @@ pub fn put_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
 /// DeleteTags, of one security group: all, or those of these keys, if they have the value that is given.
 pub fn remove_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
     let mut group = tagged(id, view)?.clone();
-    let is_meant = |key: &str, value: &str| {
-        let mut given = tags.iter().filter(|tag| tag.key() == key);
-        tags.is_empty() || given.any(|tag| tag.value.as_deref().is_none_or(|given| given == value))
-    };
-    group.tags.retain(|key, value| !is_meant(key, value));
+    group.tags.retain(|key, value| !is_removed(key, value, tags));
     Ok(next(group))
+}
+
+/// Whether a DeleteTags request with these tags removes this one.
+pub(super) fn is_removed(key: &str, value: &str, tags: &[pb::GivenTag]) -> bool {
+    let mut given = tags.iter().filter(|tag| tag.key() == key);
+    tags.is_empty() || given.any(|tag| tag.value.as_deref().is_none_or(|given| given == value))
 }
 
 /// The security group that can have tags.
@@ -143,8 +145,8 @@ pub fn tagged<'a>(id: &str, view: &'a State) -> Result<&'a SecurityGroup, ApiErr
     let group = view.security_group(id).filter(|group| group.id == id);
     group.ok_or_else(|| {
         let text = format!(
-            "The ID '{id}' is not valid: EC2 tags are only supported on security groups, and no group has \
-             this ID"
+            "The ID '{id}' is not valid: EC2 tags are only supported on security groups and launch templates, \
+             and none has this ID"
         );
         ApiError::new(Exception::TaggedNotFound, text)
     })

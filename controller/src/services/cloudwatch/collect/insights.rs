@@ -119,7 +119,10 @@ impl Points {
         let running = view.tasks_in(&cluster.name).filter(|task| task.is_running()).count();
         for (name, count) in [
             ("TaskCount", running),
-            ("ServiceCount", view.services_in(&cluster.name).count()),
+            (
+                "ServiceCount",
+                view.services_in(&cluster.name).filter(|it| it.key.name.daemon().is_none()).count(),
+            ),
             ("ContainerInstanceCount", view.instances_in(&cluster.name).count()),
         ] {
             self.count((INSIGHTS, &own), name, number(count));

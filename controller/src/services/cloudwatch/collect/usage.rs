@@ -22,6 +22,8 @@ pub(super) struct Minute {
     /// By region. Tasks that no service wants are of one without a name.
     services: BTreeMap<(String, ServiceKey), BTreeMap<TaskId, Tally>>,
     hosts: BTreeMap<InstanceId, HostSample>,
+    /// The number of samples of each host, and the sums of their CPU and memory percentages.
+    host_sums: BTreeMap<InstanceId, [f64; 3]>,
     /// How often containers had been started again when this minute began, or when they were seen first.
     restarts: Restarts,
 }
@@ -88,7 +90,11 @@ impl Minute {
             let facts = view.task_definition(&task.definition).map(|definition| &definition.facts);
             tally.add_task(task, facts, &sample, &mut self.restarts);
         }
-        self.hosts.extend(samples.hosts());
+        for (id, host) in samples.hosts() {
+            let [count, cpu, memory] = self.host_sums.entry(id).or_default();
+            (*count, *cpu, *memory) = (*count + 1.0, *cpu + host.cpu, *memory + host.memory);
+            self.hosts.insert(id, host);
+        }
     }
 
     /// What the tasks of a service used.
@@ -105,6 +111,11 @@ impl Minute {
     ) -> Vec<(TaskId, &Tally)> {
         let here = self.services.iter().filter(|((of, key), _)| of == region && key.cluster == *cluster);
         here.flat_map(|(_, tasks)| tasks.iter().map(|(id, tally)| (*id, tally))).collect()
+    }
+
+    /// The mean percentages of CPU and memory that a host used.
+    pub(super) fn mean_of_host(&self, instance: InstanceId) -> Option<[f64; 2]> {
+        self.host_sums.get(&instance).map(|[count, cpu, memory]| [cpu / count, memory / count])
     }
 
     /// How full a host was, if anybody said it.

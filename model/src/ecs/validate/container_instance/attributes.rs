@@ -135,8 +135,7 @@ fn check_count(attributes: &[pb::Attribute]) -> Result<(), ApiError> {
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_/\\.".contains(&byte);
-    if (1..=NAME_LENGTH).contains(&name.len()) && name.bytes().all(allowed) {
+    if crate::ecs::attribute::is_name(name) {
         return Ok(());
     }
     let rule = "letters, numbers, hyphens, underscores, slashes and periods";

@@ -1,0 +1,154 @@
+//! Scaling policies and scheduled actions of groups: handlers and permissions.
+
+use berth_model::autoscaling::scaling::split_policy_arn;
+use berth_model::autoscaling::validate::scaling::{policy, schedule};
+use berth_proto::asg::v1 as pb;
+use berth_proto::asg::v1::policies_server::Policies;
+use tonic::Request;
+
+use super::permissions::group;
+use crate::api::authorization::{Operations, declare};
+use crate::api::handlers::{Answer, Handlers};
+use crate::api::scope::request_scope;
+
+request_scope! {
+    region:
+    PutScalingPolicyRequest,
+    DescribePoliciesRequest,
+    DeletePolicyRequest,
+    ExecutePolicyRequest,
+    PutScheduledUpdateGroupActionRequest,
+    BatchPutScheduledUpdateGroupActionRequest,
+    DescribeScheduledActionsRequest,
+    DeleteScheduledActionRequest,
+    BatchDeleteScheduledActionRequest,
+}
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.any_resource(&["DescribePolicies", "DescribeScheduledActions"]);
+    declare!(
+        operations,
+        PutScalingPolicyRequest | DeleteScheduledActionRequest | BatchDeleteScheduledActionRequest,
+        |request, needs| needs.on(group(request.auto_scaling_group_name(), needs.view))
+    );
+    declare!(operations, DeletePolicyRequest | ExecutePolicyRequest, |request, needs| {
+        let in_arn = split_policy_arn(request.policy_name()).map(|(group, _)| group);
+        needs.on(group(in_arn.unwrap_or_else(|| request.auto_scaling_group_name()), needs.view));
+    });
+    // A policy that limits a group's size must also limit what a schedule makes of it.
+    declare!(operations, PutScheduledUpdateGroupActionRequest, |request, needs| {
+        needs.optional_key("autoscaling:MinSize", request.min_size);
+        needs.optional_key("autoscaling:MaxSize", request.max_size);
+        needs.on(group(request.auto_scaling_group_name(), needs.view));
+    });
+    declare!(operations, BatchPutScheduledUpdateGroupActionRequest, |request, needs| {
+        let actions = || request.scheduled_update_group_actions.iter();
+        needs.optional_key("autoscaling:MinSize", actions().filter_map(|action| action.min_size).min());
+        needs.optional_key("autoscaling:MaxSize", actions().filter_map(|action| action.max_size).max());
+        needs.on(group(request.auto_scaling_group_name(), needs.view));
+    });
+}
+
+impl Policies for Handlers {
+    async fn put_scaling_policy(
+        &self,
+        request: Request<pb::PutScalingPolicyRequest>,
+    ) -> Answer<pb::PutScalingPolicyResponse> {
+        self.change(request, policy::put, |arn, _| {
+            Ok(pb::PutScalingPolicyResponse { policy_arn: Some(arn), alarms: Vec::new() })
+        })
+        .await
+    }
+
+    async fn describe_policies(
+        &self,
+        request: Request<pb::DescribePoliciesRequest>,
+    ) -> Answer<pb::DescribePoliciesResponse> {
+        self.read(request, |request, view| {
+            let page = policy::describe(request, view)?;
+            Ok(pb::DescribePoliciesResponse { scaling_policies: page.items, next_token: page.next_token })
+        })
+        .await
+    }
+
+    async fn delete_policy(
+        &self,
+        request: Request<pb::DeletePolicyRequest>,
+    ) -> Answer<pb::DeletePolicyResponse> {
+        self.change(
+            request,
+            |request, view, _| policy::delete(request, view),
+            |(), _| Ok(pb::DeletePolicyResponse {}),
+        )
+        .await
+    }
+
+    async fn execute_policy(
+        &self,
+        request: Request<pb::ExecutePolicyRequest>,
+    ) -> Answer<pb::ExecutePolicyResponse> {
+        self.decide(
+            request,
+            |request, view, admission| policy::execute(request, view, admission),
+            |_| Ok(pb::ExecutePolicyResponse {}),
+        )
+        .await
+    }
+
+    async fn put_scheduled_update_group_action(
+        &self,
+        request: Request<pb::PutScheduledUpdateGroupActionRequest>,
+    ) -> Answer<pb::PutScheduledUpdateGroupActionResponse> {
+        self.change(request, schedule::put, |(), _| Ok(pb::PutScheduledUpdateGroupActionResponse {})).await
+    }
+
+    async fn batch_put_scheduled_update_group_action(
+        &self,
+        request: Request<pb::BatchPutScheduledUpdateGroupActionRequest>,
+    ) -> Answer<pb::BatchPutScheduledUpdateGroupActionResponse> {
+        self.decide(request, schedule::put_many, |done| {
+            Ok(pb::BatchPutScheduledUpdateGroupActionResponse {
+                failed_scheduled_update_group_actions: done.subject,
+            })
+        })
+        .await
+    }
+
+    async fn describe_scheduled_actions(
+        &self,
+        request: Request<pb::DescribeScheduledActionsRequest>,
+    ) -> Answer<pb::DescribeScheduledActionsResponse> {
+        self.read(request, |request, view| {
+            let page = schedule::describe(request, view)?;
+            Ok(pb::DescribeScheduledActionsResponse {
+                scheduled_update_group_actions: page.items,
+                next_token: page.next_token,
+            })
+        })
+        .await
+    }
+
+    async fn delete_scheduled_action(
+        &self,
+        request: Request<pb::DeleteScheduledActionRequest>,
+    ) -> Answer<pb::DeleteScheduledActionResponse> {
+        self.change(
+            request,
+            |request, view, _| schedule::delete(request, view),
+            |(), _| Ok(pb::DeleteScheduledActionResponse {}),
+        )
+        .await
+    }
+
+    async fn batch_delete_scheduled_action(
+        &self,
+        request: Request<pb::BatchDeleteScheduledActionRequest>,
+    ) -> Answer<pb::BatchDeleteScheduledActionResponse> {
+        self.decide(
+            request,
+            |request, view, _| schedule::delete_many(request, view),
+            |done| Ok(pb::BatchDeleteScheduledActionResponse { failed_scheduled_actions: done.subject }),
+        )
+        .await
+    }
+}

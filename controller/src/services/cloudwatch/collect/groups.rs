@@ -1,0 +1,72 @@
+//! The metrics of Auto Scaling groups. Source of names, dimensions and units: EC2 Auto Scaling user guide, "CloudWatch
+//! metrics for Amazon EC2 Auto Scaling", and ECS developer guide, "Amazon ECS cluster auto scaling".
+
+use berth_model::autoscaling::scaling::{CPU_METRIC, DIMENSION, MEMORY_METRIC};
+use berth_model::autoscaling::{Drivers, Group, plan, view};
+use berth_model::cloudwatch::metric::Stats;
+use berth_model::core::time::Timestamp;
+use berth_model::ecs::view::capacity_provider;
+use berth_model::state::State;
+
+use super::points::{Points, metric};
+use super::usage::Minute;
+
+// === impl Points ===
+
+impl Points {
+    pub(super) fn of_groups(&mut self, view: &State, drivers: &Drivers, ended: &Minute) {
+        for group in view.asg().groups() {
+            self.use_of_group(view, group, ended);
+            self.sizes_of_group(view, group);
+            self.reservation(view, drivers, group);
+        }
+    }
+
+    /// One sample for each machine, as EC2 aggregates them.
+    fn use_of_group(&mut self, view: &State, group: &Group, ended: &Minute) {
+        let machines = view.asg().machines_of(&group.name);
+        let used: Vec<[f64; 2]> =
+            machines.filter_map(|machine| ended.mean_of_host(machine.instance?)).collect();
+        let dimensions = [(DIMENSION, group.name.clone())];
+        for (at, (namespace, name)) in [CPU_METRIC, MEMORY_METRIC].into_iter().enumerate() {
+            if let Some(stats) = used.iter().map(|percents| Stats::of(percents[at], 1.0)).reduce(Stats::and) {
+                self.add(metric((namespace, &dimensions), name), "Percent", stats);
+            }
+        }
+    }
+
+    fn sizes_of_group(&mut self, view: &State, group: &Group) {
+        let dimensions = [(DIMENSION, group.name.clone())];
+        let count = |state: &str| {
+            let machines = view.asg().machines_of(&group.name);
+            u32::try_from(machines.filter(|machine| machine.lifecycle_state().starts_with(state)).count())
+                .unwrap_or(u32::MAX)
+        };
+        for enabled in &group.spec.enabled_metrics {
+            // Machines have no weights, and there are no standby machines and no warm pools.
+            let value = match enabled.metric() {
+                "GroupMinSize" => group.min,
+                "GroupMaxSize" => group.max,
+                "GroupDesiredCapacity" | "GroupAndWarmPoolDesiredCapacity" => group.desired,
+                "GroupInServiceInstances" | "GroupInServiceCapacity" => count("InService"),
+                "GroupPendingInstances" | "GroupPendingCapacity" => count("Pending"),
+                "GroupTerminatingInstances" | "GroupTerminatingCapacity" => count("Terminating"),
+                "GroupTotalInstances" | "GroupTotalCapacity" | "GroupAndWarmPoolTotalCapacity" => count(""),
+                _ => 0,
+            };
+            self.one(("AWS/AutoScaling", &dimensions), enabled.metric(), "None", value.into());
+        }
+    }
+
+    fn reservation(&mut self, view: &State, drivers: &Drivers, group: &Group) {
+        let provider =
+            capacity_provider::of_group(view, &group.name).filter(|_| view::is_managed(view, group));
+        let Some(provider) = provider else { return };
+        let Some(cluster) = capacity_provider::used_by(view, &provider.name) else { return };
+        let end = Timestamp::from_unix_ms((i64::from(self.minute) + 1) * 60_000);
+        let dimensions =
+            [("CapacityProviderName", provider.name.clone()), ("ClusterName", cluster.to_string())];
+        let percent = plan::explain(view, drivers, group, end).reservation;
+        self.one(("AWS/ECS/ManagedScaling", &dimensions), "CapacityProviderReservation", "Percent", percent);
+    }
+}

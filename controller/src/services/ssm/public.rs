@@ -1,0 +1,50 @@
+//! AWS's public parameters that name the ECS-optimised images. They are computed, and the same in every region.
+
+use berth_model::core::error::ApiError;
+use berth_model::core::page::{self, Order};
+use berth_model::core::time::Timestamp;
+use berth_model::ec2::image;
+use berth_model::state::State;
+use berth_proto::ssm::v1 as pb;
+
+use crate::api::authorization::resources::public_parameter;
+
+/// Source: SSM API, `GetParametersByPath.MaxResults`.
+const RESULTS: usize = 10;
+
+/// The public parameter that a name or an ARN refers to.
+pub(super) fn get(reference: &str, view: &State) -> Option<pb::Parameter> {
+    let name = image::public_name(reference)?;
+    Some(render(name.to_owned(), image::parameter(name)?, view))
+}
+
+/// GetParametersByPath, for a path below `/aws/service/`.
+pub(super) fn by_path(
+    request: &pb::GetParametersByPathRequest,
+    view: &State,
+) -> Result<pb::GetParametersByPathResponse, ApiError> {
+    if !request.parameter_filters.is_empty() {
+        return Err(ApiError::invalid("ParameterFilters are not supported for public parameters."));
+    }
+    let prefix = format!("{}/", request.path().trim_end_matches('/'));
+    let found = image::parameters().filter(|(name, _)| {
+        name.strip_prefix(&prefix).is_some_and(|rest| request.recursive() || !rest.contains('/'))
+    });
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, RESULTS)?;
+    let page = bounds.cut(found, Order::Ascending, |(name, _)| name.clone());
+    let parameters = page.items.into_iter().map(|(name, value)| render(name, value, view)).collect();
+    Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
+}
+
+fn render(name: String, value: String, view: &State) -> pb::Parameter {
+    pb::Parameter {
+        arn: Some(public_parameter(&name, view)),
+        name: Some(name),
+        r#type: Some("String".to_owned()),
+        value: Some(value),
+        version: Some(1),
+        selector: None,
+        last_modified_date: Some(Timestamp::from_unix_ms(image::CREATED_MS).to_message()),
+        data_type: Some("text".to_owned()),
+    }
+}

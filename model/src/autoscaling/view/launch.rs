@@ -1,0 +1,196 @@
+//! What a group's new machines are launched with: its template, mapped to its driver's shapes and images.
+
+use std::collections::BTreeMap;
+
+use berth_proto::ec2::v1 as pb;
+
+use crate::autoscaling::driver::select;
+use crate::autoscaling::{Driver, Drivers, Group, Shape};
+use crate::core::id::ClusterName;
+use crate::ec2::launch_template::Version;
+use crate::ec2::{image, instance_type};
+use crate::ecs::attribute::Attributes;
+use crate::state::State;
+
+pub use crate::ec2::image::id as image_id;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Resolved<'a> {
+    /// The template's id and the version's number.
+    pub template: Option<(String, u32)>,
+    /// `ECS_CLUSTER` in the user data.
+    pub cluster: Option<ClusterName>,
+    /// Never empty. No shape occurs twice.
+    pub offers: Vec<Offer<'a>>,
+    /// The AMI id.
+    pub image_id: String,
+    /// The driver's image for it. Empty if the driver has no images.
+    pub image: String,
+    /// `ECS_INSTANCE_ATTRIBUTES` in the user data.
+    pub attributes: Attributes,
+    /// The template's instance tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// A shape that a group may launch.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Offer<'a> {
+    /// As the template or the group names it.
+    pub instance_type: String,
+    /// The driver's shape for it.
+    pub shape: &'a Shape,
+}
+
+/// What a group launches now. The error is a sentence for the caller.
+///
+/// An instance type without a shape is left out while another has one, because a driver may stop offering a shape.
+pub fn resolve<'a>(group: &Group, view: &State, drivers: &'a Drivers) -> Result<Resolved<'a>, String> {
+    let driver = select(drivers, Some(&group.driver))?;
+    if driver.shapes.is_empty() {
+        let problem = driver.problem.as_ref().map(|problem| format!(": {}", problem.trim_end_matches('.')));
+        let problem = problem.unwrap_or_default();
+        return Err(format!("The machine driver {} has not reported any shapes{problem}.", driver.name));
+    }
+    let version = version(group, view)?;
+    let (image_id, image) = image(version.and_then(|version| version.image_id.as_deref()), driver)?;
+    let settings = version.map(|version| &version.settings);
+    let attributes = settings.into_iter().flat_map(|settings| &settings.attributes);
+    Ok(Resolved {
+        template: group
+            .template
+            .as_ref()
+            .zip(version)
+            .map(|(used, version)| (used.id.clone(), version.number)),
+        cluster: settings.and_then(|settings| settings.cluster.as_deref()).map(ClusterName::new),
+        offers: offers(group, version.map(|version| &*version.data), driver)?,
+        image_id,
+        image,
+        attributes: attributes.map(|(name, value)| (name.as_str(), Some(value.as_str()))).collect(),
+        tags: version.map(Version::instance_tags).unwrap_or_default(),
+    })
+}
+
+/// Rejects an instance type that a request adds to a group and that is probably misspelled, which [`resolve`] would skip.
+pub fn check_new_types(group: &Group, view: &State, drivers: &Drivers) -> Result<(), String> {
+    let driver = select(drivers, Some(&group.driver))?;
+    let stored = view.asg().group(&group.name).map(|stored| &*stored.instance_types).unwrap_or_default();
+    let added = group.instance_types.iter().filter(|name| !stored.contains(name));
+    added
+        .filter(|name| instance_type::size(name).is_none())
+        .try_for_each(|name| shape_of(name, driver).map(drop))
+}
+
+/// The decoded user data of a template version. `None` if the version was deleted, and empty if it has none.
+pub fn user_data(view: &State, (id, number): &(String, u32)) -> Option<Vec<u8>> {
+    let version = view.launch_templates().by_id(id)?.versions.get(number)?;
+    crate::ec2::user_data::decode(version.data.user_data())
+}
+
+/// The shape for an instance type: the one that the driver maps it to, the one with that name, or the smallest that is at
+/// least as large as the EC2 type. The error is a sentence for the caller.
+pub fn shape_of<'a>(name: &str, driver: &'a Driver) -> Result<&'a Shape, String> {
+    let mapped = driver.instance_types.get(name).map(String::as_str);
+    let named = driver.shapes.iter().find(|shape| shape.name == mapped.unwrap_or(name));
+    let size = instance_type::size(name).filter(|_| mapped.is_none());
+    let smallest = || {
+        let size = size?;
+        let fitting = driver.shapes.iter().filter(|shape| {
+            shape.cpu_units >= size.vcpus * 1_024
+                && shape.memory_mib >= size.memory_mib
+                && shape.gpus >= size.gpus
+        });
+        fitting.min_by_key(|shape| {
+            (shape.architecture != size.architecture, shape.gpus, shape.cpu_units, shape.memory_mib)
+        })
+    };
+    named.or_else(smallest).ok_or_else(|| {
+        let needs = size.map(|size| format!(" ({})", describe(size.vcpus * 1_024, size.memory_mib, size.gpus)));
+        format!(
+            "The machine driver {} has no shape for the instance type {name:.128}{}. Use one of its shapes, or map the \
+             type in its instance_types. Its shapes are: {}.",
+            driver.name,
+            needs.unwrap_or_default(),
+            list(driver)
+        )
+    })
+}
+
+fn version<'a>(group: &Group, view: &'a State) -> Result<Option<&'a Version>, String> {
+    let Some(used) = &group.template else { return Ok(None) };
+    let template = view.launch_templates().by_id(&used.id);
+    let template = template.ok_or_else(|| format!("The launch template {} does not exist.", used.id))?;
+    let missing = || format!("The launch template {} has no version {:.128}.", template.name, used.version);
+    Ok(Some(template.version(&used.version).ok_or_else(missing)?))
+}
+
+fn offers<'a>(
+    group: &Group,
+    data: Option<&pb::LaunchTemplateData>,
+    driver: &'a Driver,
+) -> Result<Vec<Offer<'a>>, String> {
+    let mut names: Vec<&str> = group.instance_types.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        names.extend(data.map(pb::LaunchTemplateData::instance_type).filter(|name| !name.is_empty()));
+    }
+    let (mut offers, mut problem) = (Vec::<Offer<'a>>::new(), None);
+    for name in &names {
+        match shape_of(name, driver) {
+            Ok(shape) if offers.iter().any(|offer| offer.shape.name == shape.name) => {}
+            Ok(shape) => offers.push(Offer { instance_type: (*name).to_owned(), shape }),
+            Err(reason) => problem = problem.or(Some(reason)),
+        }
+    }
+    if names.is_empty() {
+        let requirements = data.and_then(|data| data.instance_requirements.as_ref());
+        let shapes =
+            driver.shapes.iter().filter(|shape| requirements.is_none_or(|wanted| meets(shape, wanted)));
+        offers.extend(shapes.map(|shape| Offer { instance_type: shape.name.clone(), shape }));
+    }
+    if offers.is_empty() {
+        let (name, shapes) = (&driver.name, list(driver));
+        return Err(problem.unwrap_or_else(|| {
+            format!("No shape of the machine driver {name} meets the InstanceRequirements. Its shapes are: {shapes}.")
+        }));
+    }
+    Ok(offers)
+}
+
+fn meets(shape: &Shape, requirements: &pb::InstanceRequirements) -> bool {
+    let is_within = |range: &Option<pb::IntegerRange>, value: u32, unit: i64| {
+        let (value, range) = (i64::from(value), range.unwrap_or_default());
+        value >= i64::from(range.min()) * unit && range.max.is_none_or(|max| value <= i64::from(max) * unit)
+    };
+    is_within(&requirements.vcpu_count, shape.cpu_units, 1_024)
+        && is_within(&requirements.memory_mib, shape.memory_mib, 1)
+        && is_within(&requirements.accelerator_count, shape.gpus, 1)
+}
+
+/// The AMI id and the driver's image for an `ImageId`, which may also be an image's name.
+fn image(given: Option<&str>, driver: &Driver) -> Result<(String, String), String> {
+    let default = driver.images.first().cloned().unwrap_or_default();
+    let Some(given) = given else { return Ok((image_id(&driver.name, &default), default)) };
+    match driver.images.iter().find(|name| *name == given || image_id(&driver.name, name) == given) {
+        Some(name) => Ok((image_id(&driver.name, name), name.clone())),
+        None if given == image_id(&driver.name, "") || (image::is_id(given) && !image::is_own(given)) => {
+            Ok((given.to_owned(), default))
+        }
+        None => Err(format!(
+            "The machine driver {} has no image {given:.128}. Its images are: {}.",
+            driver.name,
+            if default.is_empty() { "none".to_owned() } else { driver.images.join(", ") }
+        )),
+    }
+}
+
+fn list(driver: &Driver) -> String {
+    let one = |shape: &Shape| {
+        format!("{} ({})", shape.name, describe(shape.cpu_units, shape.memory_mib, shape.gpus))
+    };
+    driver.shapes.iter().map(one).collect::<Vec<_>>().join(", ")
+}
+
+fn describe(cpu_units: u32, memory_mib: u32, gpus: u32) -> String {
+    let gpus = if gpus == 0 { String::new() } else { format!(", {gpus} GPU") };
+    format!("{} vCPU, {memory_mib} MiB{gpus}", f64::from(cpu_units) / 1_024.0)
+}

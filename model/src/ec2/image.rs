@@ -1,0 +1,175 @@
+//! AMI ids: those of the drivers' images, and stand-ins for AWS's ECS-optimised images and their public parameters.
+//!
+//! Ids are computed from names, so nothing is stored and they never change. Every stand-in means a driver's default image.
+
+use serde_json::{Map, Value};
+
+use crate::core::arn::fnv128;
+
+/// An `ImageId` that starts with this names a Systems Manager parameter.
+pub const ALIAS: &str = "resolve:ssm:";
+/// The creation date of every image.
+pub const CREATED: &str = "2026-01-01T00:00:00.000Z";
+/// The same, in Unix milliseconds.
+pub const CREATED_MS: i64 = 1_767_225_600_000;
+
+/// The start of the id of a driver's image. AWS's current ids start with `ami-0`.
+const OWN: &str = "ami-be27be";
+const ECS: &str = "/aws/service/ecs/optimized-ami";
+const BOTTLEROCKET: &str = "/aws/service/bottlerocket";
+
+/// The parameter path of each variant, and its image name. Source: ECS developer guide, "Retrieving Amazon ECS-optimized
+/// Linux AMI metadata".
+const VARIANTS: [(&str, &str); 16] = [
+    ("amazon-linux-2023", "al2023-ami-ecs-hvm-2023.0.20260101-kernel-6.1-x86_64"),
+    ("amazon-linux-2023/arm64", "al2023-ami-ecs-hvm-2023.0.20260101-kernel-6.1-arm64"),
+    ("amazon-linux-2023/gpu", "al2023-ami-ecs-gpu-hvm-2023.0.20260101-kernel-6.1-x86_64-ebs"),
+    ("amazon-linux-2023/neuron", "al2023-ami-ecs-neuron-hvm-2023.0.20260101-kernel-6.1-x86_64"),
+    ("amazon-linux-2", "amzn2-ami-ecs-hvm-2.0.20260101-x86_64-ebs"),
+    ("amazon-linux-2/arm64", "amzn2-ami-ecs-hvm-2.0.20260101-arm64-ebs"),
+    ("amazon-linux-2/gpu", "amzn2-ami-ecs-gpu-hvm-2.0.20260101-x86_64-ebs"),
+    ("amazon-linux-2/inf", "amzn2-ami-ecs-inf-hvm-2.0.20260101-x86_64-ebs"),
+    ("amazon-linux-2/kernel-5.10", "amzn2-ami-ecs-kernel-5.10-hvm-2.0.20260101-x86_64-ebs"),
+    ("amazon-linux-2/kernel-5.10/arm64", "amzn2-ami-ecs-kernel-5.10-hvm-2.0.20260101-arm64-ebs"),
+    ("amazon-linux-2/kernel-5.10/gpu", "amzn2-ami-ecs-kernel-5.10-gpu-hvm-2.0.20260101-x86_64-ebs"),
+    ("amazon-linux-2/kernel-5.10/inf", "amzn2-ami-ecs-kernel-5.10-inf-hvm-2.0.20260101-x86_64-ebs"),
+    ("aws-ecs-1/x86_64", "bottlerocket-aws-ecs-1-x86_64-v1.0.0-00000000"),
+    ("aws-ecs-1/arm64", "bottlerocket-aws-ecs-1-aarch64-v1.0.0-00000000"),
+    ("aws-ecs-2/x86_64", "bottlerocket-aws-ecs-2-x86_64-v1.0.0-00000000"),
+    ("aws-ecs-2/arm64", "bottlerocket-aws-ecs-2-aarch64-v1.0.0-00000000"),
+];
+
+/// A stand-in for one of AWS's ECS-optimised images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Optimized {
+    path: &'static str,
+    /// In AWS's format, so that the usual name filters match.
+    pub name: &'static str,
+}
+
+/// The AMI id of a driver's image.
+pub fn id(driver: &str, image: &str) -> String {
+    format!("{OWN}{:.11}", digits(&format!("{driver}/{image}")))
+}
+
+/// Whether an AMI id has the form of those that [`id`] returns.
+pub fn is_own(id: &str) -> bool {
+    id.starts_with(OWN)
+}
+
+/// Whether a text has the form of an AMI id.
+pub fn is_id(text: &str) -> bool {
+    let digits = text.strip_prefix("ami-").unwrap_or_default();
+    (1..=17).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// All stand-ins.
+pub fn optimized() -> impl Iterator<Item = Optimized> {
+    VARIANTS.into_iter().map(|(path, name)| Optimized { path, name })
+}
+
+/// The name of the public parameter that a name or an ARN refers to, whether or not it exists.
+pub fn public_name(reference: &str) -> Option<&str> {
+    let in_arn = reference.strip_prefix("arn:").and_then(|arn| arn.split_once(":parameter"));
+    Some(in_arn.map_or(reference, |(_, name)| name)).filter(|name| name.starts_with("/aws/service/"))
+}
+
+/// The names and values of all public parameters of the recommended versions.
+pub fn parameters() -> impl Iterator<Item = (String, String)> {
+    optimized().flat_map(Optimized::parameters)
+}
+
+/// The value of a public parameter. A pinned release has the values of the recommended one.
+pub fn parameter(name: &str) -> Option<String> {
+    let is_bottlerocket = name.starts_with(BOTTLEROCKET);
+    let steps = name.split('/').map(|step| match step {
+        _ if step.starts_with("al2023-ami-") || step.starts_with("amzn2-ami-") => "recommended",
+        _ if is_bottlerocket && step.starts_with(|char: char| char.is_ascii_digit()) => "latest",
+        _ => step,
+    });
+    let wanted = steps.collect::<Vec<_>>().join("/");
+    parameters().find(|(name, _)| *name == wanted).map(|(_, value)| value)
+}
+
+// === impl Optimized ===
+
+impl Optimized {
+    /// Its AMI id.
+    pub fn id(self) -> String {
+        format!("ami-0ec5{:.13}", digits(self.path))
+    }
+
+    /// `x86_64` or `arm64`.
+    pub fn architecture(self) -> &'static str {
+        if self.path.ends_with("arm64") { "arm64" } else { "x86_64" }
+    }
+
+    /// The account that publishes it on AWS, which some lookups name as the owner.
+    pub fn owner(self) -> &'static str {
+        if self.is_bottlerocket() { "092701018921" } else { "591542846629" }
+    }
+
+    fn is_bottlerocket(self) -> bool {
+        self.name.starts_with("bottlerocket")
+    }
+
+    fn parameters(self) -> Vec<(String, String)> {
+        if self.is_bottlerocket() {
+            let name = |field: &str| format!("{BOTTLEROCKET}/{}/latest/{field}", self.path);
+            return vec![(name("image_id"), self.id()), (name("image_version"), "1.0.0-00000000".to_owned())];
+        }
+        let fields = [
+            ("ecs_agent_version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("ecs_runtime_version", "Docker".to_owned()),
+            ("image_id", self.id()),
+            ("image_name", self.name.to_owned()),
+            ("image_version", "20260101".to_owned()),
+            ("os", "Linux".to_owned()),
+            ("source_image_name", self.name.to_owned()),
+        ];
+        let path = format!("{ECS}/{}/recommended", self.path);
+        let mut document: Map<String, Value> =
+            fields.iter().map(|(field, value)| ((*field).to_owned(), value.as_str().into())).collect();
+        document.insert("schema_version".to_owned(), 1.into());
+        let mut all = Vec::from(fields.map(|(field, value)| (format!("{path}/{field}"), value)));
+        all.push((format!("{path}/schema_version"), "1".to_owned()));
+        all.push((path, Value::Object(document).to_string()));
+        all
+    }
+}
+
+/// FNV changes few of its leading digits when only the end of a name differs, so the hash is hashed again.
+fn digits(name: &str) -> String {
+    format!("{:032x}", fnv128(&fnv128(name.as_bytes()).to_le_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn ids_are_well_formed_and_distinct() {
+        let own = (0..1_000).map(|number| id("kvm", &format!("debian-{number}")));
+        let ids: BTreeSet<String> = own.chain(optimized().map(Optimized::id)).collect();
+        assert_eq!(ids.len(), 1_000 + VARIANTS.len());
+        assert!(ids.iter().all(|id| is_id(id) && id.len() == 21));
+        assert_eq!(ids.iter().filter(|id| is_own(id)).count(), 1_000);
+    }
+
+    #[test]
+    fn the_parameters_of_a_variant_agree() {
+        let path = format!("{ECS}/amazon-linux-2023/arm64");
+        let id = parameter(&format!("{path}/recommended/image_id")).unwrap();
+        let document: Value =
+            serde_json::from_str(&parameter(&format!("{path}/recommended")).unwrap()).unwrap();
+        assert_eq!(document["image_id"], id);
+        let pinned = format!("{path}/al2023-ami-ecs-hvm-2023.0.20240409-kernel-6.1-arm64/image_id");
+        assert_eq!(parameter(&pinned), Some(id));
+        assert!(parameter("/aws/service/bottlerocket/aws-ecs-2/x86_64/1.20.3/image_id").is_some());
+        assert_eq!(parameter(&format!("{ECS}/windows/recommended")), None);
+        assert_eq!(public_name("arn:aws:ssm:eu-west-1::parameter/aws/service/x"), Some("/aws/service/x"));
+        assert_eq!(public_name("/golden"), None);
+    }
+}

@@ -1,0 +1,257 @@
+//! Reads `ECS_CLUSTER` and `ECS_INSTANCE_ATTRIBUTES` from user data, without running it.
+//!
+//! A value that cannot be determined is an error, so that machines never join a cluster by a guess. Errors never quote the
+//! user data, which may hold secrets. Work is bounded by [`DEPTH`] and [`EXPANDED_USER_DATA_BYTES`].
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use flate2::read::GzDecoder;
+use serde::{Deserialize, Serialize};
+use serde_yaml_ng::Value as Yaml;
+
+use super::limits::EXPANDED_USER_DATA_BYTES;
+
+mod multipart;
+mod shell;
+
+use shell::{Shell, UNKNOWN};
+
+const CLUSTER: &str = "ECS_CLUSTER";
+const ATTRIBUTES: &str = "ECS_INSTANCE_ATTRIBUTES";
+/// How deep archives, parts and scripts within scripts are read.
+const DEPTH: u8 = 5;
+/// The rank of a shell variable. Text that a script writes has the script's depth as its rank, and the lowest rank wins.
+const VARIABLE: u8 = DEPTH + 1;
+/// The rank of a setting that occurs in a form that is not understood, such as a `sed` expression.
+const MENTION: u8 = DEPTH + 2;
+
+/// The ECS settings in user data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// `ECS_CLUSTER`: a name or an ARN.
+    pub cluster: Option<String>,
+    /// `ECS_INSTANCE_ATTRIBUTES`.
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// Why the settings cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// It depends on a command, on the environment, or on syntax that is not understood.
+    #[error(
+        "The value of {0} cannot be determined without running the user data. Write it literally, as in: \
+         echo '{0}=VALUE' >> /etc/ecs/ecs.config"
+    )]
+    Unknown(&'static str),
+    /// Conditions are not evaluated, so none of the values is chosen.
+    #[error("The user data sets {0} to different values. Set it once.")]
+    Conflict(&'static str),
+    /// The attributes are malformed.
+    #[error("ECS_INSTANCE_ATTRIBUTES in the user data must be a JSON object of strings. Check its quoting.")]
+    Attributes,
+    /// A part has a known format, and is malformed.
+    #[error("The user data is not valid {0}.")]
+    Format(&'static str),
+    /// A limit was reached.
+    #[error(
+        "The user data is nested more than {DEPTH} deep, or expands to more than {EXPANDED_USER_DATA_BYTES} bytes."
+    )]
+    TooLarge,
+}
+
+/// Decodes base64, which may be wrapped into lines.
+pub fn decode(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(text.split_ascii_whitespace().collect::<String>()).ok()
+}
+
+/// Reads a shell script, a cloud-config document, Bottlerocket's TOML, or a gzip or MIME archive of these.
+pub fn settings(user_data: &[u8]) -> Result<Settings, Error> {
+    let mut reader = Reader { found: Vec::new(), budget: EXPANDED_USER_DATA_BYTES };
+    reader.document(user_data, 0)?;
+    let attributes = reader.value(ATTRIBUTES)?.map(serde_json::from_str).transpose();
+    Ok(Settings {
+        cluster: reader.value(CLUSTER)?.map(str::to_owned),
+        attributes: attributes.map_err(|_| Error::Attributes)?.unwrap_or_default(),
+    })
+}
+
+struct Reader {
+    /// The name, rank and value of each occurrence.
+    found: Vec<(&'static str, u8, String)>,
+    /// Bytes that may still be decompressed or expanded.
+    budget: usize,
+}
+
+// === impl Reader ===
+
+impl Reader {
+    fn value(&self, name: &'static str) -> Result<Option<&str>, Error> {
+        let all = || self.found.iter().filter(|(of, ..)| *of == name);
+        let best = all().map(|(_, rank, _)| *rank).min();
+        let values: Vec<&str> =
+            all().filter(|(_, rank, _)| Some(*rank) == best).map(|found| &*found.2).collect();
+        if values.iter().any(|value| value.contains(UNKNOWN)) {
+            return Err(Error::Unknown(name));
+        }
+        if values.windows(2).any(|pair| pair[0] != pair[1]) {
+            return Err(Error::Conflict(name));
+        }
+        Ok(values.first().copied())
+    }
+
+    fn document(&mut self, bytes: &[u8], depth: u8) -> Result<(), Error> {
+        if depth > DEPTH {
+            return Err(Error::TooLarge);
+        }
+        if let Some(plain) = self.gunzip(bytes)? {
+            return self.document(&plain, depth + 1);
+        }
+        let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+        let text = text.trim_start();
+        if let Some(parts) = multipart::parts(text)? {
+            return parts.iter().try_for_each(|part| self.document(part, depth + 1));
+        }
+        let has_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
+        if text.starts_with("#!") {
+            self.script(text, 0)
+        } else if text.starts_with("#cloud-config")
+            || ["write_files:", "runcmd:", "bootcmd:"].into_iter().any(has_line)
+        {
+            self.cloud_config(text)
+        } else if has_line("[settings") || has_line("settings.") {
+            self.bottlerocket(text)
+        } else {
+            self.script(text, 0)
+        }
+    }
+
+    fn gunzip(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        if !bytes.starts_with(&[0x1f, 0x8b]) {
+            return Ok(None);
+        }
+        let mut plain = Vec::new();
+        let most = u64::try_from(self.budget + 1).unwrap_or(u64::MAX);
+        GzDecoder::new(bytes).take(most).read_to_end(&mut plain).map_err(|_| Error::Format("gzip"))?;
+        self.spend(plain.len())?;
+        Ok(Some(plain))
+    }
+
+    fn spend(&mut self, bytes: usize) -> Result<(), Error> {
+        self.budget = self.budget.checked_sub(bytes).ok_or(Error::TooLarge)?;
+        Ok(())
+    }
+
+    fn bottlerocket(&mut self, text: &str) -> Result<(), Error> {
+        let malformed = Error::Format("Bottlerocket TOML");
+        let table: toml::Table = text.parse().map_err(|_| malformed)?;
+        let Some(ecs) = table.get("settings").and_then(|settings| settings.get("ecs")) else { return Ok(()) };
+        if let Some(cluster) = ecs.get("cluster") {
+            self.found.push((CLUSTER, 0, cluster.as_str().ok_or(malformed)?.to_owned()));
+        }
+        if let Some(attributes) = ecs.get("instance-attributes") {
+            self.found.push((ATTRIBUTES, 0, serde_json::to_string(attributes).map_err(|_| malformed)?));
+        }
+        Ok(())
+    }
+
+    fn cloud_config(&mut self, text: &str) -> Result<(), Error> {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Config {
+            write_files: Option<Vec<File>>,
+            bootcmd: Option<Vec<Yaml>>,
+            runcmd: Option<Vec<Yaml>>,
+        }
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct File {
+            encoding: Option<String>,
+            content: Option<String>,
+        }
+        if !text.contains("ECS_") && !text.contains("encoding") {
+            return Ok(());
+        }
+        // Every alias may copy the document, and an alias of aliases copies those.
+        let anchors = u32::try_from(marks(text, '&')).unwrap_or(u32::MAX);
+        let copies = (marks(text, '*') + 1).saturating_pow(anchors.min(64));
+        self.spend((copies - 1).saturating_mul(text.len()))?;
+        let malformed = Error::Format("cloud-config YAML");
+        let config: Option<Config> = serde_yaml_ng::from_str(text).map_err(|_| malformed)?;
+        let config = config.unwrap_or_default();
+        for file in config.write_files.into_iter().flatten() {
+            let (encoding, content) = (file.encoding.unwrap_or_default(), file.content.unwrap_or_default());
+            let is_encoded = ["b64", "base64", "gz"].iter().any(|name| encoding.contains(name));
+            let bytes = if is_encoded { decode(&content).ok_or(malformed)? } else { content.into_bytes() };
+            let bytes = self.gunzip(&bytes)?.unwrap_or(bytes);
+            self.text(&String::from_utf8_lossy(&bytes), 0)?;
+        }
+        for commands in [config.bootcmd, config.runcmd].into_iter().flatten() {
+            self.script(&commands.iter().map(command_line).collect::<Vec<_>>().join("\n"), 0)?;
+        }
+        Ok(())
+    }
+
+    fn script(&mut self, script: &str, depth: u8) -> Result<(), Error> {
+        let output = Shell::read(script, &mut self.budget).ok_or(Error::TooLarge)?;
+        for name in [CLUSTER, ATTRIBUTES] {
+            let assigned = output.variables.get(name).filter(|value| !value.is_empty());
+            self.found.extend(assigned.map(|value| (name, VARIABLE, value.clone())));
+        }
+        output.texts.iter().try_for_each(|text| self.text(text, depth))
+    }
+
+    /// Reads what may end up in `ecs.config`. Other text that names a setting may be a script, such as the argument of `sh -c`.
+    fn text(&mut self, text: &str, depth: u8) -> Result<(), Error> {
+        let is_script = text.starts_with("#!");
+        let mut is_mentioned = false;
+        for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
+            for name in [CLUSTER, ATTRIBUTES] {
+                let Some((before, value)) = line.split_once(&format!("{name}=")) else { continue };
+                // Another variable whose name ends like this one.
+                if before.ends_with(|char: char| char.is_ascii_uppercase() || char == '_') {
+                    continue;
+                }
+                if is_script || !matches!(before, "" | "export " | "--env=") {
+                    is_mentioned = true;
+                    self.found.push((name, MENTION, UNKNOWN.to_string()));
+                } else if !unquoted(value).is_empty() {
+                    self.found.push((name, depth, unquoted(value).to_owned()));
+                }
+            }
+        }
+        if is_mentioned && depth < DEPTH { self.script(text, depth + 1) } else { Ok(()) }
+    }
+}
+
+/// How many YAML anchors (`&name`) or aliases (`*name`) a text has at most.
+fn marks(text: &str, mark: char) -> usize {
+    let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
+    let is_mark = |three: &&[u8]| {
+        let starts_word = !three[0].is_ascii_graphic() || b"[{,:?".contains(&three[0]);
+        starts_word && char::from(three[1]) == mark && is_name(&three[2])
+    };
+    text.as_bytes().windows(3).filter(is_mark).count()
+}
+
+/// An entry of `runcmd`: a line of a script, or a list of arguments.
+fn command_line(command: &Yaml) -> String {
+    let quoted = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
+    if let Some(words) = command.as_sequence() {
+        return words.iter().filter_map(Yaml::as_str).map(quoted).collect::<Vec<_>>().join(" ");
+    }
+    // An unquoted line with a colon is a mapping, which cloud-init rejects. Its text is searched all the same.
+    let key = command.as_mapping().and_then(|mapping| mapping.keys().next());
+    key.unwrap_or(command).as_str().unwrap_or_default().to_owned()
+}
+
+/// A value of an environment file, without the quotes around it.
+fn unquoted(value: &str) -> &str {
+    let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(value).trim()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,336 @@
+//! The requests that change launch templates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use berth_proto::ec2::v1 as pb;
+use berth_proto::rpc::Portable;
+use imbl::OrdMap;
+
+use crate::autoscaling::Drivers;
+use crate::autoscaling::view::launch;
+use crate::command;
+use crate::core::arn::fnv128;
+use crate::core::error::{ApiError, Ec2Error, Exception};
+use crate::core::tag;
+use crate::core::wire::Wire;
+use crate::ec2::image;
+use crate::ec2::launch_template::{Command, Edit, LaunchTemplate, Receipt, Version};
+use crate::ec2::limits::{ALL_TEMPLATES_BYTES, LAUNCH_TEMPLATES, TEMPLATE_VERSIONS};
+use crate::ec2::view::launch_template::{check_name_is_free, check_unused, find, users, version};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided};
+
+mod data;
+
+/// Source: EC2 API, `LaunchTemplateName`.
+const NAME_LENGTH: std::ops::RangeInclusive<usize> = 3..=128;
+/// Source: EC2 API, `VersionDescription`.
+const DESCRIPTION_LENGTH: usize = 255;
+/// Source: EC2 API, `DeleteLaunchTemplateVersions`.
+const VERSIONS_PER_DELETE: usize = 200;
+/// What a version counts towards [`ALL_TEMPLATES_BYTES`] besides its data.
+const VERSION_BYTES: usize = 512;
+
+/// Returns the value of one of the account's Systems Manager parameters. They are encrypted, so only a handler can.
+pub type ReadParameter<'a> = &'a dyn Fn(&str) -> Result<String, ApiError>;
+
+/// CreateLaunchTemplate. Returns the id, also of a template that an earlier request with the same client token created.
+pub fn create(
+    request: &pb::CreateLaunchTemplateRequest,
+    read: ReadParameter<'_>,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<String> {
+    let earlier = view.launch_templates().iter().map(|template| (&template.receipt, &template.id));
+    match repeated(receipt(request.client_token(), request), earlier)? {
+        Some(id) => Ok((id.clone(), None)),
+        None => new_template(request, read, view, admission).map(|(id, command)| (id, Some(command))),
+    }
+}
+
+/// CreateLaunchTemplateVersion. Returns the template's id and the version's number.
+pub fn create_version(
+    request: &pb::CreateLaunchTemplateVersionRequest,
+    read: ReadParameter<'_>,
+    view: &State,
+    drivers: &Drivers,
+    admission: &Admission,
+) -> Decided<(String, u32)> {
+    let template =
+        find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
+    let receipt = receipt(request.client_token(), request);
+    let earlier = template.versions.values().map(|version| (&version.receipt, version.number));
+    if let Some(number) = repeated(receipt.clone(), earlier)? {
+        return Ok(((template.id.clone(), number), None));
+    }
+    if template.versions.len() >= TEMPLATE_VERSIONS {
+        return Err(limit(format!("A launch template can have at most {TEMPLATE_VERSIONS} versions.")));
+    }
+    let source = request.source_version.as_deref().map(|selector| version(template, selector)).transpose()?;
+    let given = request.launch_template_data.clone().unwrap_or_default();
+    let contents = (given, source.map(AsRef::as_ref));
+    let first = new_version(contents, request.version_description.as_deref(), read, view, admission)?;
+    let number = template.last_number + 1;
+    let change = Edit::AddVersion(Box::new(Version { number, receipt, ..first }));
+    check_groups(template, &change, view, drivers)?;
+    Ok(((template.id.clone(), number), Some(edit(template, change))))
+}
+
+/// ModifyLaunchTemplate. It is idempotent without its client token. Returns the id.
+pub fn modify(request: &pb::ModifyLaunchTemplateRequest, view: &State, drivers: &Drivers) -> Decided<String> {
+    let template =
+        find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
+    let number = version(template, request.default_version())?.number;
+    if number == template.default_version {
+        return Ok((template.id.clone(), None));
+    }
+    let change = Edit::SetDefault(number);
+    check_groups(template, &change, view, drivers)?;
+    Ok((template.id.clone(), Some(edit(template, change))))
+}
+
+/// DeleteLaunchTemplate. Returns the template as it was.
+pub fn delete(request: &pb::DeleteLaunchTemplateRequest, view: &State) -> Accepted<Arc<LaunchTemplate>> {
+    let template =
+        find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
+    check_unused(template, None, view)?;
+    Ok((Arc::clone(template), logged(Command::Delete(template.id.clone()))))
+}
+
+/// DeleteLaunchTemplateVersions. A version that cannot be deleted does not stop the others.
+pub fn delete_versions(
+    request: &pb::DeleteLaunchTemplateVersionsRequest,
+    view: &State,
+    drivers: &Drivers,
+) -> Decided<pb::DeleteLaunchTemplateVersionsResponse> {
+    let template =
+        find(request.launch_template_id.as_deref(), request.launch_template_name.as_deref(), view)?;
+    if !(1..=VERSIONS_PER_DELETE).contains(&request.versions.len()) {
+        return Err(ApiError::invalid(format!("Specify 1 to {VERSIONS_PER_DELETE} versions.")));
+    }
+    let (mut response, mut numbers) = (pb::DeleteLaunchTemplateVersionsResponse::default(), Vec::new());
+    for selector in &request.versions {
+        let number = template.version_number(selector).or_else(|| selector.parse().ok());
+        let number =
+            number.ok_or_else(|| ApiError::invalid(format!("'{selector:.255}' is not a version.")))?;
+        let (id, name) = (Some(template.id.clone()), Some(template.name.clone()));
+        match obstacle(template, number, view) {
+            None if numbers.contains(&number) => {}
+            None => {
+                numbers.push(number);
+                let item = pb::DeleteLaunchTemplateVersionsResponseSuccessItem {
+                    launch_template_id: id,
+                    launch_template_name: name,
+                    version_number: Some(number.into()),
+                };
+                response.successfully_deleted_launch_template_versions.push(item);
+            }
+            Some((code, message)) => {
+                let item = pb::DeleteLaunchTemplateVersionsResponseErrorItem {
+                    launch_template_id: id,
+                    launch_template_name: name,
+                    version_number: Some(number.into()),
+                    response_error: Some(pb::ResponseError {
+                        code: Some(code.into()),
+                        message: Some(message),
+                    }),
+                };
+                response.unsuccessfully_deleted_launch_template_versions.push(item);
+            }
+        }
+    }
+    if numbers.is_empty() {
+        return Ok((response, None));
+    }
+    let change = Edit::DeleteVersions(numbers);
+    check_groups(template, &change, view, drivers)?;
+    Ok((response, Some(edit(template, change))))
+}
+
+/// CreateTags, for one template.
+pub fn put_tags(template: &LaunchTemplate, tags: &[pb::GivenTag]) -> Accepted<()> {
+    let given = data::tags(tags.iter().map(|tag| (tag.key(), tag.value())))?;
+    let tags = tag::update(&template.tags, given, &[], |_| data::too_many_tags())?;
+    Ok(((), edit(template, Edit::SetTags(tags))))
+}
+
+/// DeleteTags, for one template.
+pub fn remove_tags(template: &LaunchTemplate, tags: &[pb::GivenTag]) -> Accepted<()> {
+    let mut left = template.tags.clone();
+    left.retain(|key, value| !super::permission::is_removed(key, value, tags));
+    Ok(((), edit(template, Edit::SetTags(left))))
+}
+
+fn new_template(
+    request: &pb::CreateLaunchTemplateRequest,
+    read: ReadParameter<'_>,
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let name = request.launch_template_name();
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"().-/_".contains(&byte);
+    if !NAME_LENGTH.contains(&name.len()) || !name.bytes().all(is_allowed) {
+        let text = "A launch template name must have 3 to 128 letters, numbers or the characters - ( ) . / _";
+        return Err(ApiError::new(Ec2Error::TemplateNameMalformed.into(), text));
+    }
+    check_name_is_free(name, view)?;
+    if view.launch_templates().iter().count() >= LAUNCH_TEMPLATES {
+        return Err(limit(format!("A region can have at most {LAUNCH_TEMPLATES} launch templates.")));
+    }
+    let given = request.launch_template_data.clone().unwrap_or_default();
+    let first = new_version((given, None), request.version_description.as_deref(), read, view, admission)?;
+    let template = LaunchTemplate {
+        id: format!("lt-0{:016x}", admission.ids.short()),
+        name: name.to_owned(),
+        created_at: admission.now,
+        created_by: admission.principal.clone(),
+        receipt: receipt(request.client_token(), request),
+        tags: own_tags(&request.tag_specifications)?,
+        generation: 1,
+        default_version: 1,
+        last_number: 1,
+        versions: OrdMap::unit(1, Arc::new(first)),
+    };
+    Ok((template.id.clone(), logged(Command::Create(Box::new(template)))))
+}
+
+/// Version 1 with these contents, which inherit from the source version.
+fn new_version(
+    (given, source): (pb::LaunchTemplateData, Option<&Version>),
+    description: Option<&str>,
+    read: ReadParameter<'_>,
+    view: &State,
+    admission: &Admission,
+) -> Result<Version, ApiError> {
+    if description.is_some_and(|text| !data::is_text(text, DESCRIPTION_LENGTH)) {
+        let text = format!("VersionDescription can have at most {DESCRIPTION_LENGTH} printable characters.");
+        return Err(ApiError::invalid(text));
+    }
+    let image_id = match given.image_id.as_deref() {
+        Some("") => None,
+        Some(text) => Some(image_id(text, read)?),
+        None => source.and_then(|source| source.image_id.clone()),
+    };
+    let data = match source {
+        Some(source) => data::inherit(given, source.data.to_owned_message()),
+        None => given,
+    };
+    let settings = data::check(&data, view)?;
+    let versions = view.launch_templates().iter().flat_map(|template| template.versions.values());
+    let sizes = versions.map(|version| &*version.data).chain([&data]).map(data::size);
+    if sizes.map(|size| size + VERSION_BYTES).sum::<usize>() > ALL_TEMPLATES_BYTES {
+        let mib = ALL_TEMPLATES_BYTES >> 20;
+        return Err(limit(format!(
+            "The launch templates of a region can hold {mib} MiB. Delete old versions."
+        )));
+    }
+    Ok(Version {
+        number: 1,
+        description: description.map(str::to_owned),
+        created_at: admission.now,
+        created_by: admission.principal.clone(),
+        receipt: None,
+        data: Wire::new(data),
+        image_id,
+        settings,
+    })
+}
+
+/// An `ImageId` with its parameter resolved. A value that is not an AMI id may be a secret, so it is never shown.
+fn image_id(text: &str, read: ReadParameter<'_>) -> Result<String, ApiError> {
+    let Some(reference) = text.strip_prefix(image::ALIAS) else { return Ok(text.to_owned()) };
+    let value = match image::public_name(reference) {
+        Some(name) => image::parameter(name),
+        None => Some(read(reference)?),
+    };
+    value.filter(|value| image::is_id(value)).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "The parameter {reference:.255} in ImageId is unknown or is not an AMI id."
+        ))
+    })
+}
+
+fn own_tags(specifications: &[pb::TagSpecification]) -> Result<BTreeMap<String, String>, ApiError> {
+    if let Some(other) = specifications.iter().find(|one| one.resource_type() != "launch-template") {
+        let kind = other.resource_type();
+        return Err(ApiError::invalid(format!(
+            "'{kind:.128}' is not a valid taggable resource type for this operation."
+        )));
+    }
+    data::tags(specifications.iter().flat_map(|one| &one.tags).map(|tag| (tag.key(), tag.value())))
+}
+
+/// The error code and message for a version that cannot be deleted.
+fn obstacle(template: &LaunchTemplate, number: u32, view: &State) -> Option<(&'static str, String)> {
+    if !template.versions.contains_key(&number) {
+        return Some((
+            "launchTemplateVersionDoesNotExist",
+            "The launch template version does not exist.".into(),
+        ));
+    }
+    if number == template.default_version {
+        let text =
+            "The default version cannot be deleted. Set another default, or delete the launch template.";
+        return Some(("unexpectedError", text.into()));
+    }
+    check_unused(template, Some(number), view).err().map(|error| ("unexpectedError", error.message))
+}
+
+/// Rejects a change after which a group that follows `$Latest` or `$Default` could no longer launch machines.
+fn check_groups(
+    template: &LaunchTemplate,
+    change: &Edit,
+    view: &State,
+    drivers: &Drivers,
+) -> Result<(), ApiError> {
+    let mut draft = view.clone();
+    draft.launch_templates.templates.insert(template.id.clone(), Arc::new(template.edited(change)));
+    for (group, selector) in users(&template.id, view) {
+        if let (Ok(_), Err(reason)) =
+            (launch::resolve(group, view, drivers), launch::resolve(group, &draft, drivers))
+        {
+            return Err(ApiError::invalid(format!(
+                "The Auto Scaling group {} uses version {selector} of this template, and could no longer launch \
+                 machines. {reason}",
+                group.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn receipt(token: &str, request: &impl Portable) -> Option<Receipt> {
+    let digest = || format!("{:032x}", fnv128(&request.written()));
+    (!token.is_empty()).then(|| Receipt { token: token.to_owned(), digest: digest() })
+}
+
+/// What an earlier request with the same client token created.
+fn repeated<'a, T>(
+    receipt: Option<Receipt>,
+    mut earlier: impl Iterator<Item = (&'a Option<Receipt>, T)>,
+) -> Result<Option<T>, ApiError> {
+    let Some(receipt) = receipt else { return Ok(None) };
+    match earlier.find(|(known, _)| known.as_ref().is_some_and(|known| known.token == receipt.token)) {
+        Some((known, _)) if known.as_ref() != Some(&receipt) => {
+            let text = "The client token was already used with different parameters.";
+            Err(ApiError::new(Ec2Error::IdempotentParameterMismatch.into(), text))
+        }
+        found => Ok(found.map(|(_, created)| created)),
+    }
+}
+
+fn edit(template: &LaunchTemplate, edit: Edit) -> command::Command {
+    logged(Command::Edit { id: template.id.clone(), generation: template.generation, edit })
+}
+
+fn logged(command: Command) -> command::Command {
+    command::Command::LaunchTemplate(Box::new(command))
+}
+
+fn limit(text: String) -> ApiError {
+    ApiError::new(Exception::LimitExceeded, text)
+}
+
+#[cfg(test)]
+mod tests;
