@@ -7,6 +7,7 @@ pub mod capacity_provider;
 pub mod cluster;
 pub mod command;
 pub mod container_instance;
+pub mod daemon;
 pub mod environment_file;
 pub mod gateway;
 pub mod instance_health;

@@ -10,12 +10,13 @@ use berth_proto::ecs::v1 as pb;
 
 use crate::acm;
 use crate::command::Command;
-use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable};
+use crate::ecs::capacity_provider::is_custom;
+use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 14;
+pub const KNOWN: u32 = 15;
 
 // === impl State ===
 
@@ -86,6 +87,27 @@ impl Command {
         self
     }
 
+    /// Whether it depends on capacity providers that users created, or on tasks that wait for capacity. An older controller
+    /// would take such a strategy for Fargate's, and would reject the tasks.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command has a strategy or a new task")]
+    fn uses_providers(&self) -> bool {
+        match self {
+            Self::CreateService(service) => is_custom(&service.spec.capacity_provider_strategy),
+            Self::UpdateService(update) => {
+                update.spec.as_ref().is_some_and(|spec| is_custom(&spec.capacity_provider_strategy))
+            }
+            Self::ChangeTaskSets(change) => {
+                matches!(&change.change, TaskSetChange::Create(set) if is_custom(&set.spec.capacity_provider_strategy))
+            }
+            Self::StartTasks(start) => {
+                start.tasks.iter().any(|task| task.pool().is_some() || task.scheduling.queue.is_some())
+            }
+            Self::QueueTasks(queue) => queue.tasks.iter().any(|task| task.pool().is_some()),
+            Self::PutCapacityProvider(provider) => provider.is_managed_instances(),
+            _ => false,
+        }
+    }
+
     /// From which level on it may be in the log.
     pub fn level(&self) -> u32 {
         match self {
@@ -95,6 +117,8 @@ impl Command {
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
             Self::Ecr(_) | Self::S3(_) => 14,
+            Self::Asg(_) | Self::LaunchTemplate(_) | Self::Daemon(_) => crate::autoscaling::LEVEL,
+            _ if self.uses_providers() => crate::autoscaling::LEVEL,
             Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,
             Self::StartTasks(StartTasks { tasks, .. }) | Self::QueueTasks(QueueTasks { tasks, .. })
                 if tasks.iter().any(|task| !task.scheduling.volumes.is_empty()) =>

@@ -135,6 +135,15 @@ pub struct State {
     /// Buckets and objects. The deployment's.
     #[serde(default, skip_serializing_if = "crate::s3::Tables::is_empty")]
     pub(crate) s3: crate::s3::Tables,
+    /// Auto Scaling groups and their machines.
+    #[serde(default, skip_serializing_if = "crate::autoscaling::Tables::is_empty")]
+    pub(crate) asg: crate::autoscaling::Tables,
+    /// Launch templates.
+    #[serde(default, skip_serializing_if = "crate::ec2::launch_template::Tables::is_empty")]
+    pub(crate) launch_templates: crate::ec2::launch_template::Tables,
+    /// Managed daemons.
+    #[serde(default, skip_serializing_if = "crate::ecs::daemon::Tables::is_empty")]
+    pub(crate) daemons: crate::ecs::daemon::Tables,
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,
@@ -183,6 +192,21 @@ impl State {
     /// Every access key, by id.
     pub fn access_keys(&self) -> impl Iterator<Item = &AccessKey> {
         self.keys.values()
+    }
+
+    /// Auto Scaling groups and their machines.
+    pub fn asg(&self) -> &crate::autoscaling::Tables {
+        &self.asg
+    }
+
+    /// Launch templates.
+    pub fn launch_templates(&self) -> &crate::ec2::launch_template::Tables {
+        &self.launch_templates
+    }
+
+    /// Managed daemons.
+    pub fn daemons(&self) -> &crate::ecs::daemon::Tables {
+        &self.daemons
     }
 
     /// A capacity provider that somebody made.
@@ -368,9 +392,10 @@ impl State {
     /// Whether a deployment waits for this task to stop. It does not wait for a lost instance or a hung runtime.
     pub fn awaits_stop(&self, task: &Task) -> bool {
         let is_stopping = task.desired == crate::ecs::task::DesiredStatus::Stopped;
-        self.instance(task.instance).is_some_and(|instance| {
-            instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
-        })
+        task.is_queued()
+            || self.instance(task.instance).is_some_and(|instance| {
+                instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
+            })
     }
 
     /// Things that are over, and since when.
@@ -387,7 +412,8 @@ impl State {
     pub fn definitions_in_use(&self) -> BTreeSet<&TaskDefinitionKey> {
         let by_tasks = self.tasks.values().filter(|task| !task.is_stopped()).map(|task| &task.definition);
         let by_services = self.services.values().flat_map(|service| &service.deployments);
-        by_tasks.chain(by_services.map(|deployment| &deployment.task_definition)).collect()
+        let by_daemons = self.services.values().filter_map(|it| crate::ecs::daemon::rollback_definition(it));
+        by_tasks.chain(by_services.map(|deployment| &deployment.task_definition)).chain(by_daemons).collect()
     }
 
     pub(crate) fn put_task(&mut self, mut task: Task) {
@@ -411,6 +437,7 @@ impl State {
     pub(crate) fn remove_service(&mut self, key: &ServiceKey) {
         self.services.remove(key);
         self.gateways.express.remove(key);
+        self.daemons.daemons.remove(key);
         self.index.daemons.remove(key);
     }
 

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use berth_model::command::Rejection;
-use berth_model::core::error::{ApiError, EcrError, Exception, S3Error};
+use berth_model::core::error::{ApiError, AsgError, Ec2Error, EcrError, Exception, S3Error};
 use berth_process::token;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -123,14 +123,19 @@ fn refused(refusal: &ApiError) -> Status {
 /// The kind that gRPC clients act on.
 fn code_of(exception: Exception) -> Code {
     match exception {
+        Exception::Asg(AsgError::AlreadyExists) => Code::AlreadyExists,
+        Exception::Asg(_) => Code::FailedPrecondition,
         Exception::Ecr(error) => code_of_ecr(error),
         Exception::S3(error) => code_of_s3(error),
+        Exception::Ec2(error) => code_of_ec2(error),
         Exception::InvalidParameter => Code::InvalidArgument,
         Exception::Client
         | Exception::ClusterContainsContainerInstances
         | Exception::ClusterContainsServices
         | Exception::ClusterContainsTasks
+        | Exception::ClusterContainsCapacityProvider
         | Exception::ServiceNotActive
+        | Exception::DaemonNotActive
         | Exception::InvalidRequest
         | Exception::ResourceInUse
         | Exception::DeleteConflict
@@ -273,6 +278,18 @@ fn code_of_ecr(error: EcrError) -> Code {
         | EcrError::ImageDigestDoesNotMatch
         | EcrError::InvalidTagParameter => Code::InvalidArgument,
         EcrError::TooManyTags => Code::ResourceExhausted,
+    }
+}
+
+fn code_of_ec2(error: Ec2Error) -> Code {
+    match error {
+        Ec2Error::TemplateIdNotFound
+        | Ec2Error::TemplateNameNotFound
+        | Ec2Error::TemplateVersionNotFound
+        | Ec2Error::InstanceTypeNotFound
+        | Ec2Error::ImageNotFound => Code::NotFound,
+        Ec2Error::TemplateNameExists | Ec2Error::IdempotentParameterMismatch => Code::AlreadyExists,
+        Ec2Error::TemplateNameMalformed | Ec2Error::UserDataMalformed => Code::InvalidArgument,
     }
 }
 

@@ -2,9 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
+mod asg;
+mod ec2;
 mod ecr;
 mod s3;
 
+pub use asg::AsgError;
+pub use ec2::Ec2Error;
 pub use ecr::EcrError;
 pub use s3::S3Error;
 
@@ -23,6 +27,8 @@ pub enum Exception {
     ClusterContainsServices,
     /// Tasks are still there.
     ClusterContainsTasks,
+    /// The cluster still has a capacity provider of managed instances.
+    ClusterContainsCapacityProvider,
     /// No such service.
     ServiceNotFound,
     /// The service is being deleted, or is.
@@ -49,6 +55,8 @@ pub enum Exception {
     GatewayNotFound,
     /// No such managed daemon.
     DaemonNotFound,
+    /// The managed daemon is being deleted.
+    DaemonNotActive,
     /// A live tail has gone on for as long as it may.
     SessionTimeout,
     /// The agent is as new as it can be.
@@ -253,6 +261,10 @@ pub enum Exception {
     Ecr(EcrError),
     /// An error code that only S3 has.
     S3(S3Error),
+    /// An error code of launch templates, instance types or images.
+    Ec2(Ec2Error),
+    /// An error code that only EC2 Auto Scaling has.
+    Asg(AsgError),
 }
 
 /// A refusal: which exception, and a text that says what was wrong with which input.
@@ -274,13 +286,16 @@ impl Exception {
     /// The name on the wire, such as `ClusterNotFoundException`.
     pub const fn name(self) -> &'static str {
         match self {
+            Self::Asg(error) => error.name(),
             Self::Ecr(error) => error.name(),
             Self::S3(error) => error.name(),
+            Self::Ec2(error) => error.name(),
             Self::InvalidParameter => "InvalidParameterException",
             Self::Client => "ClientException",
             Self::ClusterNotFound => "ClusterNotFoundException",
             Self::ClusterContainsContainerInstances => "ClusterContainsContainerInstancesException",
             Self::ClusterContainsServices => "ClusterContainsServicesException",
+            Self::ClusterContainsCapacityProvider => "ClusterContainsCapacityProviderException",
             Self::ClusterContainsTasks => "ClusterContainsTasksException",
             Self::ServiceNotFound => "ServiceNotFoundException",
             Self::ServiceNotActive => "ServiceNotActiveException",
@@ -295,6 +310,7 @@ impl Exception {
             Self::NamespaceNotFound => "NamespaceNotFoundException",
             Self::GatewayNotFound => "GatewayNotFoundException",
             Self::DaemonNotFound => "DaemonNotFoundException",
+            Self::DaemonNotActive => "DaemonNotActiveException",
             Self::SessionTimeout => "SessionTimeoutException",
             Self::NoUpdateAvailable => "NoUpdateAvailableException",
             Self::TargetNotConnected => "TargetNotConnectedException",

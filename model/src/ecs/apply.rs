@@ -12,6 +12,7 @@ use crate::ecs::task::Task;
 pub(crate) mod capacity_provider;
 pub(crate) mod cluster;
 pub(crate) mod container_instance;
+pub(crate) mod daemon;
 pub(crate) mod forget;
 pub(crate) mod gateway;
 pub(crate) mod queue;
@@ -62,7 +63,7 @@ impl Context<'_> {
     }
 
     /// What DAEMON services want of the instances of a cluster may be something else now.
-    fn wake_daemons(&mut self, cluster: &ClusterName) {
+    pub(crate) fn wake_daemons(&mut self, cluster: &ClusterName) {
         let keys: Vec<ServiceKey> =
             self.state.daemons_in(cluster).map(|service| service.key.clone()).collect();
         for key in keys {

@@ -95,7 +95,8 @@ pub struct RecordRefusal {
 pub struct StartTasks {
     /// For a service: which, and the generation that the planner saw.
     pub service: Option<(ServiceKey, Generation)>,
-    /// The tasks, each with its instance. One that does not fit any more is refused alone. At most
+    /// The tasks, each with its instance. One that no longer fits is rejected alone, unless it has `scheduling.queue`: then it
+    /// waits, and so does one without an instance. At most
     /// [`crate::core::limits::TASKS_PER_COMMAND`].
     pub tasks: Vec<Task>,
 }

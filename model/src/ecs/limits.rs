@@ -3,6 +3,12 @@
 /// Task sets of one service; one more is refused. Source: ECS quotas.
 pub const TASK_SETS: usize = 100;
 
+/// Managed daemons of one cluster; one more is rejected. Every placement checks each of them on each host.
+pub const DAEMONS_PER_CLUSTER: usize = 50;
+
+/// Alarms in a daemon's deployment configuration; more are rejected.
+pub const ALARMS_PER_DAEMON: usize = 100;
+
 /// Hooks of one service; more are refused.
 pub const HOOKS: usize = 20;
 

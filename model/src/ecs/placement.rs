@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 mod decision;
+pub(crate) mod parse;
 pub mod refusal;
 
 pub use decision::{Decision, How};

@@ -9,7 +9,6 @@ pub mod execute_command;
 pub mod express_gateway_service;
 pub mod gateway;
 mod launch;
-mod placement;
 pub mod report;
 pub mod service;
 pub mod service_deployment;

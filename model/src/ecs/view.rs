@@ -8,8 +8,10 @@ use crate::state::State;
 
 pub mod capacity_provider;
 pub mod cluster;
+pub mod daemon;
 pub mod fargate;
 pub mod fit;
+pub(crate) mod launch;
 pub mod name;
 pub mod task_count;
 

@@ -7,6 +7,7 @@ use berth_model::command::Command;
 use berth_model::core::id::{InstanceId, ServiceKey, TaskId};
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
+use berth_model::ecs::capacity_provider::ATTRIBUTE;
 use berth_model::ecs::command::{
     NewDeployment, RollBackService, ServiceUpdate, SetInstanceStatus, StartTasks, StopServiceDeployment,
     StopTasks,
@@ -26,6 +27,7 @@ use berth_proto::ecs::v1 as pb;
 
 use crate::agent::{Agent, Fate};
 use crate::fixture::{self, CLUSTER, definition, instance};
+use crate::provided::PROVIDERS;
 use crate::world::World;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -38,6 +40,9 @@ const DAEMON: &str = "logs";
 impl World {
     /// Hosts and services as they are before anything happens.
     pub(crate) fn begin(&mut self) {
+        if self.has_providers {
+            self.create_providers();
+        }
         for number in 0..5 + self.dice.below(6) {
             self.add_host(u128::from(number + 1));
         }
@@ -62,7 +67,11 @@ impl World {
 
     fn add_host(&mut self, number: u128) {
         let zone = *self.dice.pick(&ZONES);
-        let agent = Agent::new(instance(number, zone, 4000, 4000));
+        let mut offer = instance(number, zone, 4000, 4000);
+        if self.has_providers {
+            offer.attributes.put(ATTRIBUTE, Some(PROVIDERS[usize::from(number % 2 == 1)]));
+        }
+        let agent = Agent::new(offer);
         self.must(Command::RegisterInstance(Box::new(agent.offer.clone())));
         self.agents.insert(agent.id(), agent);
     }
@@ -79,6 +88,7 @@ impl World {
             .pick(&[pb::AvailabilityZoneRebalancing::Enabled, pb::AvailabilityZoneRebalancing::Disabled]);
         let spec = Wire::new(pb::Service {
             availability_zone_rebalancing: Some(rebalanced.into()),
+            capacity_provider_strategy: self.any_strategy(),
             ..pb::Service::default()
         });
         let settings = self.any_settings(name);
@@ -308,7 +318,11 @@ impl World {
         let id = self.dice.ids().deployment();
         let record = Some(self.new_record());
         let deployment = NewDeployment { id, task_definition: definition.key, record };
-        self.update(key, |update| update.deployment = Some(deployment));
+        let service = self.state.service(&key).filter(|service| self.has_providers && !service.is_daemon());
+        let spec = service.map(|service| service.spec.to_owned_message());
+        let spec = spec
+            .map(|spec| Wire::new(pb::Service { capacity_provider_strategy: self.any_strategy(), ..spec }));
+        self.update(key, |update| (update.deployment, update.spec) = (Some(deployment), spec));
     }
 
     fn change_bounds(&mut self) {
@@ -383,6 +397,9 @@ impl World {
             self.state.standalone_tasks(&CLUSTER.into()).map(|task| task.id).collect();
         self.stop_by_hand(standalone);
         self.queue_patient_tasks();
+        if self.has_providers {
+            (1000..1006).for_each(|number| self.add_host(number));
+        }
         for key in self.active_services() {
             if key.name.as_str() == DAEMON {
                 self.deploy(key, Fate::Fine);

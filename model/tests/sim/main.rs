@@ -16,6 +16,7 @@ mod faults;
 mod fixture;
 mod named;
 mod oracle;
+mod provided;
 mod queue;
 mod recorded;
 mod scaled;

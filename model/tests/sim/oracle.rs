@@ -4,6 +4,7 @@ use berth_model::command::Command;
 use berth_model::core::id::ServiceKey;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs;
+use berth_model::ecs::capacity_provider::ATTRIBUTE;
 use berth_model::ecs::service::{Rollout, Service, ServiceStatus};
 use berth_model::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
 use berth_model::plan::{Plan, Policy};
@@ -25,6 +26,12 @@ pub(crate) fn check_state(world: &mut World) {
         let (held, capacity) = (&instance.held, &instance.capacity);
         let fits = held.cpu_units <= capacity.cpu_units && held.memory_mib <= capacity.memory_mib;
         assert!(fits, "{} offers {capacity:?} and holds {held:?}", instance.id);
+        let mut pools = world.state.tasks_on(instance.id).filter_map(|task| task.pool());
+        assert!(
+            pools.all(|pool| instance.attribute(ATTRIBUTE) == Some(pool)),
+            "{} has a task of another provider",
+            instance.id
+        );
     }
 }
 
@@ -41,8 +48,11 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
         assert_eq!(starts(plan), 0, "{key} is not wanted");
         return;
     }
-    let tasks: Vec<&Task> =
-        state.tasks_of(key).map(|task| &**task).filter(|task| state.is_reachable(task)).collect();
+    let tasks: Vec<&Task> = state
+        .tasks_of(key)
+        .map(|task| &**task)
+        .filter(|task| state.is_reachable(task) || task.is_queued())
+        .collect();
     let occupied = tasks.iter().filter(|task| task.observed.last_status <= TaskStatus::Running).count();
     let ceiling = size(service.bounds.ceiling(service.desired_count));
     // A deployment that moves traffic has both revisions whole for a while.
@@ -62,7 +72,10 @@ pub(crate) fn check_plan(state: &State, key: &ServiceKey, now: Timestamp, policy
     for id in stopped {
         let task = state.task(id).expect("it stops what there is");
         let is_over = task.deployment().is_none_or(|id| service.deployment(id).is_none());
-        assert!(state.is_reachable(task) || is_over, "{id} is lost, and its deployment is not over");
+        assert!(
+            state.is_reachable(task) || task.is_queued() || is_over,
+            "{id} is lost, and its deployment is not over"
+        );
     }
 }
 

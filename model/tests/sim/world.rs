@@ -53,6 +53,8 @@ pub(crate) struct World {
     pub(crate) log: Vec<Envelope>,
     /// A bug, to see whether it is found: what planners want to be woken for by the passing of time is forgotten.
     pub(crate) forgets_wakes: bool,
+    /// Whether hosts and services have capacity providers.
+    pub(crate) has_providers: bool,
     rebalance_at: Timestamp,
     /// When the queue wants to be looked at.
     pub(crate) queue_at: Option<Timestamp>,
@@ -88,6 +90,7 @@ impl World {
             reap_at: START,
             log: Vec::new(),
             forgets_wakes: false,
+            has_providers: seed % 4 == 2,
             checked: None,
             rebalance_at: START,
             queue_at: None,
@@ -137,6 +140,7 @@ impl World {
                 | Change::SecurityGroup(_)
                 | Change::Alarm(_)
                 | Change::Repository(_)
+                | Change::Group(_)
                 | Change::History => {}
             }
         }
@@ -247,6 +251,7 @@ impl World {
                 self.wakes.remove(&key);
                 let plan = ecs::plan::service::plan(&self.state, &key, now, &self.policy, self.dice.ids());
                 oracle::check_plan(&self.state, &key, now, &self.policy, &plan);
+                oracle::check_queue(&self.state, &plan);
                 self.note_busy(&key, &plan);
                 if let Some(at) = plan.next_wake.filter(|_| !self.forgets_wakes) {
                     self.wake(key.clone(), at);

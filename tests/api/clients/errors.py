@@ -115,12 +115,16 @@ for operation in ("RunTask", "StartTask", "CreateService"):
 group = {"autoScalingGroupArn": "arn:aws:autoscaling:us-east-1:000000000000:autoScalingGroup:x:autoScalingGroupName/x"}
 ecs.create_capacity_provider(name="pool", autoScalingGroupProvider=group)
 provoke("ClientException", "CreateCapacityProvider", name="pool", autoScalingGroupProvider=group)
-managed = {"infrastructureRoleArn": "arn:aws:iam::000000000000:role/x", "instanceLaunchTemplate": {"ec2InstanceProfileArn": "x", "networkConfiguration": {"subnets": ["a"]}}}
+managed = {"infrastructureRoleArn": "arn:aws:iam::000000000000:role/x", "instanceLaunchTemplate": {"ec2InstanceProfileArn": "x", "networkConfiguration": {"subnets": ["a"]}, "fipsEnabled": True}}
 provoke("UnsupportedFeatureException", "CreateCapacityProvider", name="other", cluster="default", managedInstancesProvider=managed)
-provoke("UnsupportedFeatureException", "UpdateCapacityProvider", name="pool", managedInstancesProvider=managed)
 for number in range(19):
     ecs.create_capacity_provider(name=f"pool-{number}", autoScalingGroupProvider=group)
 provoke("LimitExceededException", "CreateCapacityProvider", name="one-more", autoScalingGroupProvider=group)
+ecs.create_cluster(clusterName="pooled", capacityProviders=["pool-0"])
+ecs.register_task_definition(**definition("pooled"))
+strategy = [{"capacityProvider": "pool-0"}]
+ecs.create_service(cluster="pooled", serviceName="user", taskDefinition="pooled", desiredCount=0, capacityProviderStrategy=strategy)
+provoke("ResourceInUseException", "PutClusterCapacityProviders", cluster="pooled", capacityProviders=[], defaultCapacityProviderStrategy=[])
 
 # Clusters, with something in them.
 instance = ecs.list_container_instances()["containerInstanceArns"][0]
@@ -215,7 +219,7 @@ for base in range(0, 50, 10):
     ecs.tag_resource(resourceArn=f"{HERE}:cluster/default", tags=tags)
 provoke("ClientException", "TagResource", resourceArn=f"{HERE}:cluster/default", tags=[{"key": "one-more", "value": ""}])
 
-# Daemons, which cannot be made yet, gateways and Express services.
+# Daemons, gateways and Express services.
 BLANK = {
     "daemonArn": "",
     "daemonTaskDefinition": "",
@@ -242,7 +246,6 @@ for operation in ("DeleteExpressGatewayService", "UpdateExpressGatewayService"):
     provoke("ServiceNotFoundException", operation, serviceArn="x")
 provoke("ResourceNotFoundException", "DescribeExpressGatewayService", serviceArn="x")
 provoke("ResourceNotFoundException", "DescribeGatewayRoute", gatewayRouteArn="x")
-provoke("UnsupportedFeatureException", "CreateDaemon")
 acl = {"configuration": {"hostSharedAlb": {"webACLArn": "acl"}}}
 provoke("UnsupportedFeatureException", "CreateGateway", **acl)
 ecs.create_gateway(name="x", infrastructureRoleArn="x", configuration={"hostSharedAlb": {}})
@@ -263,6 +266,20 @@ for operation in ("DeleteExpressGatewayService", "UpdateExpressGatewayService"):
 provoke("ClientException", "RegisterDaemonTaskDefinition", family="x", containerDefinitions=[])
 for operation in ("DescribeDaemonTaskDefinition", "DeleteDaemonTaskDefinition"):
     provoke("ClientException", operation, daemonTaskDefinition="x")
+provoke("InvalidParameterException", "RegisterDaemonTaskDefinition", **definition("logs", tags=[{"key": "", "value": "a"}]))
+# A daemon whose task ignores SIGTERM stays DELETE_IN_PROGRESS.
+ecs.register_daemon_task_definition(**definition("logs", container={"image": "sim/ignore-term", "stopTimeout": 600}))
+ecs.put_cluster_capacity_providers(cluster="default", capacityProviders=["pool"], defaultCapacityProviderStrategy=[])
+hosts = ecs.list_container_instances(status="ACTIVE", filter="agentConnected == true")["containerInstanceArns"]
+ecs.put_attributes(attributes=[{"name": "berth.capacity-provider", "value": "pool", "targetId": host} for host in hosts if host != instance])
+logs = {"daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["pool"]}
+daemon = ecs.create_daemon(daemonName="logs", **logs)["daemonArn"]
+for operation in ("CreateDaemon", "UpdateDaemon"):
+    provoke("ClientException", operation, daemonArn=daemon, daemonTaskDefinitionArn="none")
+until("the daemon runs", lambda: ecs.describe_daemon(daemonArn=daemon)["daemon"]["currentRevisions"][0]["totalRunningCount"])
+ecs.delete_daemon(daemonArn=daemon)
+for operation in ("DeleteDaemon", "UpdateDaemon"):
+    provoke("DaemonNotActiveException", operation, daemonArn=daemon, **logs)
 
 # Every pair is in one of the two, and none in both.
 impossible = {(operation, error) for error, operations, _ in IMPOSSIBLE for operation in operations.split()}

@@ -78,7 +78,7 @@ WORLDS = {
 
 
 # What AWS shows and we do not, or otherwise, by example and place; and why.
-NO_SCALING = "a capacity provider scales nothing, so that it has neither plans nor hooks to show"
+NO_SCALING = "the provider's group does not exist, so it has no attachments"
 OF_HOSTS = "the example is of Fargate, and this one of the hosts"
 NO_ROLES = "there are no service-linked roles"
 NOT_CONNECTED = "the service of the example has the defaults of a console, and this one none"
@@ -139,7 +139,7 @@ DEVIATIONS = {
     },
     "put-cluster-capacity-providers 1": {"cluster.attachments": NO_SCALING, "cluster.attachmentsStatus": NO_SCALING},
     "put-cluster-capacity-providers 3": {"cluster.attachments": NO_SCALING, "cluster.attachmentsStatus": NO_SCALING},
-    "run-task 1": {"tasks[].capacityProviderName": "no capacity provider has instances"},
+    "run-task 1": {"tasks[].capacityProviderName": "the example's cluster has a default strategy, and this one none"},
     "stop-task 1": {member: STATE for member in ("task.lastStatus", "task.stopCode", "task.executionStoppedAt", "task.stoppedAt")},
     "update-cluster 2": {"cluster.attachments": NO_SCALING, "cluster.attachmentsStatus": NO_SCALING},
     "update-service 2": {"service.roleArn": NO_ROLES, "service.deployments[].taskkDefinition": CONTRADICTION},

@@ -59,12 +59,12 @@ IMPOSSIBLE = [
     (
         "ClusterContainsCapacityProviderException",
         "DeleteCluster",
-        "it is about capacity providers of managed instances, which are refused as unsupported",
+        "managed instances need a machine driver, which this cluster lacks; the model's tests provoke it",
     ),
     (
-        "ResourceInUseException",
-        "PutClusterCapacityProviders",
-        "no task is started by a capacity provider yet, so none is in use by tasks",
+        "UnsupportedFeatureException",
+        "UpdateCapacityProvider",
+        "the unsupported settings of managed instances cannot be updated",
     ),
     (
         "LimitExceededException",
@@ -87,10 +87,10 @@ IMPOSSIBLE = [
     (
         "ClientException",
         """
-        AssociateGatewayWithCluster CreateDaemon CreateGateway DeleteDaemon DeleteExpressGatewayService DeleteGateway
+        AssociateGatewayWithCluster CreateGateway DeleteDaemon DeleteExpressGatewayService DeleteGateway
         DescribeDaemon DescribeDaemonDeployments DescribeDaemonRevisions DescribeExpressGatewayService DescribeGateway
         DescribeGatewayResources DescribeGatewayRoute DisassociateGatewayFromCluster ListDaemonDeployments
-        ListDaemonTaskDefinitions ListDaemons ListGatewayClusterAssociations ListGatewayRoutes ListGateways UpdateDaemon
+        ListDaemonTaskDefinitions ListDaemons ListGatewayClusterAssociations ListGatewayRoutes ListGateways
         UpdateGateway
         """,
         ALWAYS_INVALID,
@@ -99,9 +99,9 @@ IMPOSSIBLE = [
         "UnsupportedFeatureException",
         """
         DeleteDaemon DescribeDaemon DescribeDaemonDeployments DescribeDaemonRevisions ListDaemonDeployments ListDaemons
-        UpdateDaemon
+        CreateDaemon UpdateDaemon
         """,
-        "what it is asked of cannot be made, which is where the word for it is said: there is none to be asked of",
+        "every field of the request is supported",
     ),
     (
         "UnsupportedFeatureException",
@@ -112,7 +112,7 @@ IMPOSSIBLE = [
         """,
         "nothing that can be asked of it is missing",
     ),
-    ("PlatformUnknownException", "CreateDaemon UpdateDaemon", "no daemon can be made, on any platform"),
+    ("PlatformUnknownException", "CreateDaemon UpdateDaemon", "a daemon has no platform version"),
     (
         "PlatformUnknownException",
         "CreateExpressGatewayService",
@@ -131,11 +131,5 @@ IMPOSSIBLE = [
         """,
         "the cluster is that of an ARN: what this names is not found, whether its cluster is there or not",
     ),
-    ("DaemonNotActiveException", "DeleteDaemon UpdateDaemon", "no daemon can be made, so none is deleted"),
-    (
-        "InvalidParameterException",
-        "RegisterDaemonTaskDefinition",
-        "what is wrong with a definition is a ClientException, and one with nothing wrong is refused as unsupported",
-    ),
-    ("LimitExceededException", "RegisterDaemonTaskDefinition", "no daemon task definition can be made"),
+    ("LimitExceededException", "RegisterDaemonTaskDefinition", "the number of revisions is not limited"),
 ]

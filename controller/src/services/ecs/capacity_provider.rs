@@ -19,7 +19,7 @@ impl CapacityProviders for Handlers {
     ) -> Answer<pb::CreateCapacityProviderResponse> {
         self.change(
             request,
-            |request, view, admission| validate::create(request, view, admission),
+            |request, view, admission| validate::create(request, view, &self.drivers(), admission),
             |name, view| {
                 let provider = render::made(view.capacity_provider(&name).ok_or(GONE)?, view, Tags::Shown);
                 Ok(pb::CreateCapacityProviderResponse { capacity_provider: Some(provider) })
@@ -54,9 +54,9 @@ impl CapacityProviders for Handlers {
     ) -> Answer<pb::UpdateCapacityProviderResponse> {
         self.change(
             request,
-            |request, view, _| validate::update(request, view),
+            |request, view, admission| validate::update(request, view, &self.drivers(), admission),
             |name, view| {
-                let provider = render::updated(view.capacity_provider(&name).ok_or(GONE)?, view);
+                let provider = render::made(view.capacity_provider(&name).ok_or(GONE)?, view, Tags::Shown);
                 Ok(pb::UpdateCapacityProviderResponse { capacity_provider: Some(provider) })
             },
         )
@@ -69,7 +69,7 @@ impl CapacityProviders for Handlers {
     ) -> Answer<pb::DeleteCapacityProviderResponse> {
         self.change(
             request,
-            |request, view, _| validate::delete(request, view),
+            |request, view, admission| validate::delete(request, view, admission),
             |provider, view| {
                 let provider = render::deleted(&provider, view);
                 Ok(pb::DeleteCapacityProviderResponse { capacity_provider: Some(provider) })

@@ -10,6 +10,7 @@ use berth_proto::ecs::v1 as pb;
 use crate::api::authorization::resources::{self, pairs};
 use crate::api::authorization::{Needs, Operations, Resource, declare};
 
+mod daemon;
 mod service;
 mod task;
 
@@ -23,21 +24,7 @@ pub(super) fn declare(operations: &mut Operations) {
     tags(operations);
     service::declare(operations);
     task::declare(operations);
-    // Berth has no daemons of this kind: these fail or return nothing. They must name resources before it has.
-    operations.any_resource(&[
-        "CreateDaemon",
-        "DeleteDaemon",
-        "DeleteDaemonTaskDefinition",
-        "DescribeDaemon",
-        "DescribeDaemonDeployments",
-        "DescribeDaemonRevisions",
-        "DescribeDaemonTaskDefinition",
-        "ListDaemonDeployments",
-        "ListDaemonTaskDefinitions",
-        "ListDaemons",
-        "RegisterDaemonTaskDefinition",
-        "UpdateDaemon",
-    ]);
+    daemon::declare(operations);
 }
 
 fn clusters(operations: &mut Operations) {
@@ -199,6 +186,8 @@ fn tagged(arn: &str, view: &State) -> Option<Resource> {
         "task" => resources::task(cluster, arn, view),
         "container-instance" => resources::instance(cluster, arn, view),
         "task-definition" => resources::definition(arn, view),
+        "daemon" => daemon::by_arn(arn, view),
+        "daemon-task-definition" => daemon::definition(arn, view),
         "capacity-provider" => provider(arn, view),
         "gateway" => gateway_of(arn, view),
         _ => return None,

@@ -9,6 +9,7 @@ use berth_model::ecs;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::interruption::{self, HOURS, INTERRUPTED};
 use berth_model::ecs::service::ServiceStatus;
+use berth_model::ecs::view::fargate;
 use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
@@ -60,6 +61,12 @@ impl Group for Ecs {
                 self.wake_interrupted(view, *id);
                 self.wake_unsettled(view, cluster);
                 self.wake_queue(view, cluster);
+                for borrower in
+                    view.queues().filter(|other| *other != cluster && fargate::borrows(view, other))
+                {
+                    self.wake_unsettled(view, borrower);
+                    self.wake_queue(view, borrower);
+                }
             }
             Change::Task { id, service: None, .. } => {
                 if let Some(task) = view.task(*id).filter(|task| task.scheduling.queue.is_some()) {
@@ -77,6 +84,7 @@ impl Group for Ecs {
             | Change::SecurityGroup(_)
             | Change::Alarm(_)
             | Change::Repository(_)
+            | Change::Group(_)
             | Change::History => {}
         }
     }

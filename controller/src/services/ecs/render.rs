@@ -11,6 +11,7 @@ use berth_proto::ecs::v1 as pb;
 pub(super) mod capacity_provider;
 pub(super) mod cluster;
 pub(crate) mod container_instance;
+pub(super) mod daemon;
 pub(super) mod service;
 pub(super) mod service_deployment;
 pub(crate) mod task;

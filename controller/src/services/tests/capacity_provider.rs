@@ -66,7 +66,7 @@ cases!(
             ..named("managed")
         };
         let answer = client(&controller).create_capacity_provider(managed).await;
-        assert_eq!(exception(answer), "UnsupportedFeatureException");
+        assert_eq!(exception(answer), "InvalidParameterException", "it has both kinds of settings");
     }),
     (DescribeCapacityProviders, Answered, those_of_every_account_are_there_too, async |controller| {
         make(&controller, "spot").await;

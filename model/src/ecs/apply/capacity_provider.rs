@@ -4,16 +4,27 @@ use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::Reply;
 use crate::core::error::ApiError;
 use crate::ecs::capacity_provider::CapacityProvider;
-use crate::ecs::view::capacity_provider::used_by;
+use crate::ecs::view::capacity_provider::{check_group_is_free, lists};
 
 pub(crate) fn put(context: &mut Context<'_>, provider: &CapacityProvider) -> Reply {
+    if provider.cluster.as_ref().is_some_and(|name| context.state.active_cluster(name).is_none()) {
+        return Err(ApiError::cluster_not_found().into());
+    }
+    match context.state.capacity_provider(&provider.name) {
+        None => check_group_is_free(context.state, provider)?,
+        // Two requests created it at once. Replacing it would leak a group.
+        Some(known) if known.is_managed_instances() && known.created_at != provider.created_at => {
+            return Err(ApiError::client("The specified capacity provider already exists.").into());
+        }
+        Some(_) => {}
+    }
     let before = context.state.capacity_providers.insert(provider.name.clone(), provider.clone());
     if before.as_ref() == Some(provider) { UNCHANGED } else { APPLIED }
 }
 
 pub(crate) fn delete(context: &mut Context<'_>, name: &str) -> Reply {
-    if let Some(cluster) = used_by(context.state, name) {
-        let text = format!("The capacity provider {name} is now in use by cluster {cluster}.");
+    if let Some(cluster) = context.state.clusters().find(|cluster| lists(cluster, name)) {
+        let text = format!("The capacity provider {name} is now in use by cluster {}.", cluster.name);
         return Err(ApiError::invalid(text).into());
     }
     let removed = context.state.capacity_providers.remove(name);

@@ -5,17 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::task::{add, in_the_way};
+use super::task::{add, check_room, enqueue, in_the_way};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RefusedTask, Rejection, Reply};
-use crate::core::error::{ApiError, Exception};
-use crate::core::id::{InstanceId, TaskId};
+use crate::core::error::ApiError;
+use crate::core::id::TaskId;
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::ecs::command::{PlaceTasks, Placing, QueueTasks};
-use crate::ecs::limits::QUEUED_TASKS;
 use crate::ecs::placement::refusal::Reason;
-use crate::ecs::resource::Requirements;
-use crate::ecs::task::{DesiredStatus, Observed, Task, TaskStatus};
+use crate::ecs::task::Task;
+use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::Conditions;
 
 pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
@@ -39,30 +38,11 @@ pub(crate) fn queue(context: &mut Context<'_>, queue: &QueueTasks) -> Reply {
     let mut ids = BTreeSet::new();
     let is_new = |task: &&Task| context.state.task(task.id).is_none() && ids.insert(task.id);
     let new: Vec<&Task> = queue.tasks.iter().filter(is_new).collect();
-    let waiting = context.state.queued_in(cluster).count();
-    if waiting + new.len() > QUEUED_TASKS {
-        let message =
-            format!("The queue of cluster {cluster} has {waiting} tasks; the limit is {QUEUED_TASKS}.");
-        return Err(ApiError::new(Exception::LimitExceeded, message).into());
-    }
+    check_room(context.state, cluster, new.len())?;
     if new.is_empty() {
         return UNCHANGED;
     }
-    for task in new {
-        let observed = Observed { last_status: TaskStatus::Provisioning, ..Observed::default() };
-        let task = Task {
-            instance: InstanceId::NOWHERE,
-            held: Requirements::default(),
-            desired: DesiredStatus::Running,
-            stop: None,
-            observed,
-            ..task.clone()
-        };
-        context.task_changed(&task);
-        let message = format!("task {} of {} waits for a place", task.id, task.definition);
-        context.note(cluster, None, "task", task.id.to_string(), message);
-        context.state.put_task(task);
-    }
+    new.into_iter().for_each(|task| enqueue(context, task));
     APPLIED
 }
 
@@ -74,14 +54,11 @@ pub(crate) fn place(context: &mut Context<'_>, place: &PlaceTasks) -> Reply {
     for placing in &place.placings {
         let Some(task) = placed(context, placing) else { continue };
         let definition = context.state.task_definition(&task.definition).cloned();
-        let constraints = task.scheduling.rules.as_ref().map_or(&[][..], |rules| &rules.constraints);
+        let rules = rules_of(&task, context.state).into_owned();
+        let service = task.service().and_then(|key| context.state.service(&key)).map(AsRef::as_ref);
         let conditions = definition.as_ref().map(|known| {
-            Conditions::new(&known.facts, constraints).in_state(
-                context.state,
-                &task.cluster,
-                None,
-                &known.facts,
-            )
+            let facts = &known.facts;
+            Conditions::new(facts, &rules.constraints).in_state(context.state, &task.cluster, service, facts)
         });
         let reasons = in_the_way(context.state, &task, conditions.as_ref());
         if reasons.is_empty() {

@@ -58,6 +58,9 @@ fn observe(context: &mut Context<'_>, instance: InstanceId, report: &TaskReport,
         task.observed.stop = Some(unexplained(&task.observed, context.now));
     }
     move_on_instance(context, &known, &task, moved);
+    // Other tasks may have waited for a critical daemon.
+    moved.offers_more |=
+        task.definition.family.daemon().is_some() && task.is_running() && !known.is_running();
     if task.unhealthy_at.is_some() && rollout::is_well_again(&task) {
         task.unhealthy_at = None;
     }

@@ -15,6 +15,7 @@ use crate::command::{Rejection, Reply};
 use crate::core::error::ApiError;
 use crate::core::id::{DeploymentId, HookId, ServiceKey, TaskId};
 use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
 use crate::ecs::command::{
     ContinueServiceDeployment, NewDeployment, RecordHook, RollBackService, RolloutStep, StopServiceDeployment,
 };
@@ -28,6 +29,7 @@ use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Deployment, DeploymentStatus, Rollout, STABLE_RUN, Service, ServiceStatus};
 use crate::ecs::task::{ContainerStatus, Health, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::view::launch::reverted_rules;
 use crate::elbv2::Standing;
 
 /// Carries out what the planner found, one after another.
@@ -154,7 +156,10 @@ fn back(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
     target.trouble.next_attempt_at = None;
     service.deployments.insert(0, target);
     service.task_definition = revision.task_definition.clone();
-    service.spec = reverted(&service.spec, &revision.spec);
+    revert(service, &revision.spec);
+    if service.key.name.daemon().is_some() {
+        crate::ecs::daemon::restore(service, &revision);
+    }
     service.generation += 1;
     service.steady = false;
     if let Some(record) = service.records.current_mut() {
@@ -163,6 +168,11 @@ fn back(service: &mut Service, to: DeploymentId, reason: &str, now: Timestamp) {
         record.rollback =
             Some(Rollback { reason: reason.to_owned(), started_at: now, revision: to, failures: 0 });
     }
+}
+
+fn revert(service: &mut Service, revision: &Wire<pb::Service>) {
+    service.placement = reverted_rules(service, revision).into_owned();
+    service.spec = reverted(&service.spec, revision);
 }
 
 pub(crate) fn stop(context: &mut Context<'_>, stop: &StopServiceDeployment) -> Reply {
@@ -233,7 +243,7 @@ pub(crate) fn roll_back(context: &mut Context<'_>, back: &RollBackService) -> Re
     }
     service.generation += 1;
     service.steady = false;
-    service.spec = reverted(&service.spec, &revision.spec);
+    revert(service, &revision.spec);
     let new = NewDeployment {
         id: back.deployment,
         task_definition: revision.task_definition.clone(),

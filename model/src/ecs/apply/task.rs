@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use super::service;
+use super::{rollout, service};
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::command::{Outcome, RefusedTask, Rejection, Reply};
-use crate::core::id::TaskId;
+use crate::core::error::{ApiError, Exception};
+use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
+use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
-use crate::ecs::limits::{TASK_NOTE_BYTES, TASKS_PER_EVENT};
+use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
 use crate::ecs::placement::refusal::Reason;
 use crate::ecs::plan::gpu;
-use crate::ecs::resource::Shortage;
-use crate::ecs::task::{DesiredStatus, Observed, Stop, Task, TaskStatus};
+use crate::ecs::resource::{Requirements, Shortage};
+use crate::ecs::task::{DesiredStatus, Observed, Stop, StopCode, Task, TaskStatus};
+use crate::ecs::view::capacity_provider::rules_of;
 use crate::ecs::view::fit::{Conditions, Situation};
 use crate::state::{Ended, State};
 use crate::volume;
@@ -37,10 +40,21 @@ pub(crate) fn start(context: &mut Context<'_>, start: &StartTasks) -> Reply {
         return Err(Rejection::Malformed(format!("{} is not a task of {wanted_by:?}", task.id)));
     }
     service::check_current(context, start.service.as_ref())?;
+    if let Some(first) = start.tasks.iter().find(|task| task.scheduling.queue.is_some()) {
+        if context.state.active_cluster(&first.cluster).is_none() {
+            return Err(ApiError::cluster_not_found().into());
+        }
+        let unplaced = start.tasks.iter().filter(|task| !task.is_placed()).count();
+        if unplaced > 0 {
+            check_room(context.state, &first.cluster, unplaced)?;
+        }
+    }
     let mut refused = Vec::new();
     let mut started: Vec<TaskId> = Vec::new();
     let alike = |one: &Task, next: &Task| {
-        one.definition == next.definition && one.scheduling.rules == next.scheduling.rules
+        one.definition == next.definition
+            && one.scheduling.rules == next.scheduling.rules
+            && one.pool() == next.pool()
     };
     for tasks in start.tasks.chunk_by(alike) {
         start_alike(context, tasks, &mut started, &mut refused);
@@ -72,12 +86,14 @@ fn start_alike(
 ) {
     let Some(first) = tasks.first() else { return };
     let definition = context.state.task_definition(&first.definition).cloned();
-    let constraints = match first.service() {
-        Some(key) => context.state.service(&key).map(|service| service.placement.constraints.clone()),
-        None => first.scheduling.rules.as_ref().map(|rules| rules.constraints.clone()),
-    }
-    .unwrap_or_default();
     let service = first.service().and_then(|key| context.state.service(&key)).map(AsRef::as_ref);
+    let constraints = match service {
+        // Controllers below feature level 15 check only these.
+        Some(service) if first.pool().is_none() && !is_custom(&service.spec.capacity_provider_strategy) => {
+            service.placement.constraints.clone()
+        }
+        Some(_) | None => rules_of(first, context.state).constraints.clone(),
+    };
     let mut conditions = definition.as_ref().map(|definition| {
         let facts = &definition.facts;
         Conditions::new(facts, &constraints).in_state(context.state, &first.cluster, service, facts)
@@ -93,6 +109,11 @@ fn start_alike(
                 conditions.placed_on(task.instance);
             }
             add(context, task);
+            continue;
+        }
+        if task.scheduling.queue.is_some() && definition.is_some() {
+            started.push(task.id);
+            enqueue(context, task);
             continue;
         }
         let shortages = reasons.iter().filter_map(Reason::shortage).collect();
@@ -143,6 +164,36 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     context.state.put_task(task);
 }
 
+/// Rejects more queued tasks than a cluster may have.
+pub(super) fn check_room(state: &State, cluster: &ClusterName, more: usize) -> Result<(), Rejection> {
+    let waiting = state.queued_in(cluster).count();
+    if waiting + more <= QUEUED_TASKS {
+        return Ok(());
+    }
+    let message = format!("The queue of cluster {cluster} has {waiting} tasks; the limit is {QUEUED_TASKS}.");
+    Err(ApiError::new(Exception::LimitExceeded, message).into())
+}
+
+/// Adds a task that waits for an instance.
+pub(super) fn enqueue(context: &mut Context<'_>, task: &Task) {
+    let observed = Observed { last_status: TaskStatus::Provisioning, ..Observed::default() };
+    let mut queued = Task {
+        instance: InstanceId::NOWHERE,
+        held: Requirements::default(),
+        desired: DesiredStatus::Running,
+        stop: None,
+        observed,
+        ..task.clone()
+    };
+    if task.is_placed() {
+        (queued.scheduling.decision, queued.scheduling.gpu_ids) = (None, Vec::new());
+    }
+    context.task_changed(&queued);
+    let message = format!("task {} of {} waits for a place", task.id, task.definition);
+    context.note(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
+    context.state.put_task(queued);
+}
+
 pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
     service::check_current(context, stop.service.as_ref())?;
     let reason: Arc<str> = Arc::from(stop.reason.as_str());
@@ -169,6 +220,9 @@ pub(crate) fn stop(context: &mut Context<'_>, stop: &StopTasks) -> Reply {
         context.note(&task.cluster, task.service().as_ref(), "task", id.to_string(), message);
         if !task.is_placed() {
             end_unreported(context, *id, &why);
+            if stop.code == StopCode::TaskFailedToStart {
+                rollout::note_crash(context, &task);
+            }
         }
     }
     if stopped.is_empty() {

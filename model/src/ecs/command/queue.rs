@@ -40,3 +40,13 @@ pub struct Placing {
     /// Why there.
     pub decision: Option<Arc<Decision>>,
 }
+
+// === impl Placing ===
+
+impl Placing {
+    /// The place that was chosen for this copy of a queued task.
+    pub(crate) fn of(task: &Task) -> Self {
+        let (gpu_ids, decision) = (task.scheduling.gpu_ids.clone(), task.scheduling.decision.clone());
+        Self { task: task.id, instance: task.instance, gpu_ids, decision }
+    }
+}

@@ -9,7 +9,7 @@ use crate::state::State;
 /// Gives the tasks that need GPUs those that are free where they were placed, each as if those before it had theirs.
 pub fn assign(view: &State, tasks: &mut [Task]) {
     let mut left: BTreeMap<InstanceId, Vec<String>> = BTreeMap::new();
-    for task in tasks.iter_mut().filter(|task| task.needs.gpus > 0) {
+    for task in tasks.iter_mut().filter(|task| task.needs.gpus > 0 && task.is_placed()) {
         let free = left.entry(task.instance).or_insert_with(|| free(view, task.instance));
         let count = usize::try_from(task.needs.gpus).unwrap_or(usize::MAX).min(free.len());
         task.scheduling.gpu_ids = free.drain(..count).collect();

@@ -17,6 +17,7 @@ use std::sync::LazyLock;
 use super::ranking::{Prefer, Ranking, Score};
 use crate::core::id::{ClusterName, Ids, InstanceId, ServiceKey, ServiceName, TaskId};
 use crate::ecs::attribute::AVAILABILITY_ZONE;
+use crate::ecs::capacity_provider::required_by;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::limits::STRATEGIES;
 use crate::ecs::placement::{Decision, How, PackField, PlacementRules, SpreadField, Strategy};
@@ -25,6 +26,7 @@ use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::view::fargate;
 use crate::ecs::view::fit::{Conditions, Situation};
+use crate::ecs::view::launch::is_in_pool;
 use crate::state::State;
 
 pub use crate::ecs::placement::refusal::{Reason, Refusal};
@@ -79,7 +81,7 @@ pub struct Placer<'a> {
     conditions: Conditions<'a>,
     /// The group of what is placed.
     group: Cow<'a, str>,
-    /// By id. Deregistered instances are left out.
+    /// By id. Deregistered instances are left out, and so are those outside the capacity provider that the rules require.
     candidates: Vec<Candidate<'a>>,
     ranked: Option<Ranked<'a>>,
 }
@@ -144,7 +146,9 @@ impl<'a> Placer<'a> {
     /// Reads the fleet and the tasks to count.
     pub fn new(request: &Request<'a>) -> Self {
         let view = request.view;
+        let pool = required_by(request.rules);
         let mut candidates: Vec<Candidate<'a>> = fargate::hosts(view, request.cluster, request.is_fargate)
+            .filter(|instance| is_in_pool(instance, pool))
             .map(|instance| Candidate {
                 instance,
                 held: None,
@@ -361,7 +365,7 @@ impl<'a> Placer<'a> {
             instance: candidate.instance.id,
             reasons: self.conditions.reasons(&self.situation(candidate), needs),
         });
-        Refusals::new(refused.collect())
+        Refusals::new(refused.collect()).among(required_by(self.request.rules))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
 use crate::ecs::view::fit::Conditions;
+use crate::ecs::view::launch::{Launching, is_in_pool};
 use crate::state::State;
 
 /// Hosts that fetch for each task that is wanted.
@@ -33,7 +34,8 @@ pub struct Prefetch {
 /// the service runs already come first.
 pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     let primary = service.primary().filter(|primary| primary.rollout == Rollout::InProgress)?;
-    let is_placed = |task: &&Arc<Task>| task.deployment() == Some(primary.id) && !task.is_stopped();
+    let is_placed =
+        |task: &&Arc<Task>| task.deployment() == Some(primary.id) && task.is_placed() && !task.is_stopped();
     let placed: BTreeSet<_> =
         view.tasks_of(&service.key).filter(is_placed).map(|task| task.instance).collect();
     let desired = usize::try_from(service.desired_count).unwrap_or(usize::MAX);
@@ -44,10 +46,12 @@ pub fn prefetch(view: &State, service: &Service) -> Option<Prefetch> {
     }
     let definition = view.task_definition(&primary.task_definition)?;
     let conditions = Conditions::new(&definition.facts, &service.placement.constraints);
+    let pools = Launching::of(view, service, primary.id).pools();
     let may_run = |id: &InstanceId| {
         view.instance(*id).is_some_and(|instance| {
             instance.status == InstanceStatus::Active
                 && instance.has_agent()
+                && pools.iter().any(|pool| is_in_pool(instance, *pool))
                 && conditions.match_instance(view, instance)
         })
     };

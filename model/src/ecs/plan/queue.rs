@@ -1,4 +1,4 @@
-//! The queue of a cluster: one-off tasks whose callers would rather have them wait than refused.
+//! The queue of a cluster: one-off tasks that wait, because their callers asked for it or because capacity is being added.
 //!
 //! * Tasks of a higher priority come first, whatever else holds. Within a priority those who run least take turns: of
 //!   the parties (a party is a `startedBy` and a group) the one whose one-off tasks hold the smallest share of the
@@ -11,7 +11,7 @@
 //!   [`claim`].
 //! * A task whose deadline has passed and that still fits nowhere is stopped, and told what came closest.
 //!
-//! Services and calls that do not queue are not held back by anything here.
+//! Services and calls that do not queue are not held back by anything here. A service places its own waiting tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -166,13 +166,7 @@ impl<'a> Round<'a> {
 
     fn finish(mut self, view: &State, plan: &mut Plan) {
         gpu::assign(view, &mut self.placed);
-        let placing = |task: Task| Placing {
-            task: task.id,
-            instance: task.instance,
-            gpu_ids: task.scheduling.gpu_ids,
-            decision: task.scheduling.decision,
-        };
-        let placings: Vec<Placing> = self.placed.into_iter().map(placing).collect();
+        let placings: Vec<Placing> = self.placed.iter().map(Placing::of).collect();
         if !placings.is_empty() {
             plan.notes.push(format!("placed {} queued tasks", placings.len()));
             plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: self.claim }));

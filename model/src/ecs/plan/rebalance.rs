@@ -9,6 +9,7 @@
 //!   counts: there is an end to it, and a balanced service is left alone.
 //! * Only a service that is steady is looked at, and only when it and its instances have been so for a while.
 //! * At most a tenth of a service moves at a time (always one), and at most so many tasks of a cluster.
+//! * A task stays with its capacity provider, and the tasks of each provider are spread on their own.
 //! * What would be planned now is [`propose`], which changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +24,12 @@ use crate::core::time::Timestamp;
 use crate::ec2::view::subnet;
 use crate::ecs::attribute::{AVAILABILITY_ZONE, Expression};
 use crate::ecs::command::StartTasks;
-use crate::ecs::placement::{Constraint, Decision, SpreadField, Strategy};
+use crate::ecs::placement::{Constraint, Decision, PlacementRules, SpreadField, Strategy};
 use crate::ecs::service::{Deployment, Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fargate;
+use crate::ecs::view::launch::Launching;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 use crate::volume;
@@ -192,15 +194,21 @@ impl<'a> Examined<'a> {
         if let Some(why) = hindrance(service) {
             return held(why);
         }
-        let Some((_, definition)) = running(self.view, service) else {
+        let Some((primary, definition)) = running(self.view, service) else {
             return held("its task definition no longer exists");
         };
         let tasks: Vec<&'a Task> = self.tasks();
         if !service.steady || service.deployments.len() != 1 || tasks.len() != self.wanted() {
             return held("it is not in a steady state");
         }
-        let spread = Spread::take(self.view, service, &tasks);
-        if spread.is_even() {
+        let launching = Launching::of(self.view, service, primary.id);
+        let of_pool = |pool| {
+            let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
+            let spread = Spread::take(self.view, service, pool, &tasks);
+            (!spread.is_even()).then(|| (launching.rules(pool), tasks, spread))
+        };
+        let uneven: Vec<_> = launching.pools().into_iter().filter_map(of_pool).collect();
+        if uneven.is_empty() {
             return held("its tasks are spread evenly");
         }
         if scope == Scope::Automatic
@@ -216,7 +224,11 @@ impl<'a> Examined<'a> {
         if budget == 0 {
             return held("the cluster has reached its limit of concurrent task moves");
         }
-        let moves = self.choose(definition, &tasks, spread, share.min(room).min(budget));
+        let most = usize::try_from(share.min(room).min(budget)).unwrap_or(usize::MAX);
+        let mut moves = Vec::new();
+        for (rules, tasks, spread) in uneven {
+            moves.extend(self.choose((definition, &rules), &tasks, spread, most - moves.len()));
+        }
         if moves.is_empty() { held("no possible move would improve the spread") } else { Ok(moves) }
     }
 
@@ -242,17 +254,17 @@ impl<'a> Examined<'a> {
     /// Chooses up to `count` moves, each as if those before it were done.
     fn choose(
         &self,
-        definition: &'a TaskDefinition,
+        (definition, rules): (&'a TaskDefinition, &PlacementRules),
         tasks: &[&'a Task],
         mut spread: Spread<'a>,
-        count: u32,
+        count: usize,
     ) -> Vec<Move> {
         let needs = definition.facts.requirements();
         let (mut moves, mut leaving): (Vec<Move>, BTreeSet<TaskId>) = (Vec::new(), BTreeSet::new());
-        while moves.len() < usize::try_from(count).unwrap_or(usize::MAX) {
+        while moves.len() < count {
             let found = self.candidates(tasks, &leaving).find_map(|task| {
                 leaving.insert(task.id);
-                let to = self.place(definition, &needs, &moves, &leaving);
+                let to = self.place((definition, rules), &needs, &moves, &leaving);
                 let gain = to.and_then(|(to, decision)| {
                     spread.gain(task.instance, to).map(|reason| (task, to, decision, reason))
                 });
@@ -295,17 +307,16 @@ impl<'a> Examined<'a> {
     /// Where the next successor would go, when those of earlier moves are where they go.
     fn place(
         &self,
-        definition: &TaskDefinition,
+        (definition, rules): (&TaskDefinition, &PlacementRules),
         needs: &crate::ecs::resource::Requirements,
         moves: &[Move],
         leaving: &BTreeSet<TaskId>,
     ) -> Option<(InstanceId, Decision)> {
-        let rules = fargate::placement_of(self.service, self.view);
         let mut placer = Placer::new(&Request {
             view: self.view,
             cluster: &self.service.key.cluster,
             is_fargate: fargate::is_of(&self.service.spec),
-            rules: &rules,
+            rules,
             facts: &definition.facts,
             counted: Counted::Service { key: &self.service.key, leaving },
             zone: None,

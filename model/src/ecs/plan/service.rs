@@ -8,31 +8,28 @@
 //!   back they count again, for healthy only after its agent had time to report; what is too many then is stopped.
 //! * Tasks of a deployment that is over are stopped wherever they are.
 //! * A task that ends by itself is replaced once it is STOPPED, because that is when its crash is counted.
+//! * While tasks wait for capacity that can be expected, nothing that they replace is stopped (see `place`).
 //! * When all is well the plan is empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::census::{Census, Part, Present, earliest};
 use self::health::Fitness;
-use self::start::{Placed, Template};
+use self::place::Shortfall;
 use super::deployment::{Counts, Starts};
-use super::gpu;
-use super::placement::{Counted, Placer, Request};
 use super::scale_in::Order;
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, ServiceKey, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
-use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
+use crate::ecs::capacity_provider::Division;
+use crate::ecs::command::{AdvanceService, RolloutStep, StopTasks};
 use crate::ecs::interruption;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
-use crate::ecs::placement::PlacementRules;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{CRASH_MEMORY, Deployment, DeploymentStatus, Rollout, Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
-use crate::ecs::task_definition::Facts;
-use crate::ecs::view::fargate;
 use crate::plan::{Plan, Policy};
 use crate::state::State;
 
@@ -44,6 +41,7 @@ mod events;
 mod exclusive;
 mod health;
 mod hooks;
+mod place;
 mod refusal;
 mod rollout;
 mod routing;
@@ -152,8 +150,9 @@ impl<'a> Round<'a, '_> {
         let counts = census.counts(self.service);
         self.stop_stray_hooks();
         let is_first = self.primary.id == self.target.id;
-        if self.plan_rollout(&census, &counts) || self.primary.trouble.halted || (self.is_held() && is_first)
-        {
+        // Hosts may wait for a managed daemon, so it starts tasks even after a failed deployment.
+        let is_halted = self.primary.trouble.halted && self.service.key.name.daemon().is_none();
+        if self.plan_rollout(&census, &counts) || is_halted || (self.is_held() && is_first) {
             return;
         }
         let end = if is_first && self.is_past_hooks() {
@@ -171,6 +170,10 @@ impl<'a> Round<'a, '_> {
     fn fill(&mut self, census: &Census<'a>) -> (Vec<String>, Vec<RolloutStep>, bool) {
         let counts = census.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
+        if self.dismiss_waiting(census) {
+            // The next round counts without them.
+            return (texts, steps, true);
+        }
         if self.primary.trouble.halted {
             push_stops(
                 &mut self.plan,
@@ -192,10 +195,13 @@ impl<'a> Round<'a, '_> {
             // There is nothing before it that could be kept running meanwhile.
             starts = Starts { now: 0, blocked: 0 };
         }
-        let placed = self.start(census, starts, &mut texts, &mut steps);
-        let unplaced = placed.unplaced;
-        self.push_starts(placed.tasks);
-        self.stop(census, &counts, starts, unplaced);
+        let shortfall = self.start(census, starts, &mut texts, &mut steps);
+        if shortfall.is_growing {
+            let counts = Counts { floor: counts.floor.max(counts.desired), ..counts };
+            self.stop(census, &counts, Starts { blocked: 0, ..starts }, shortfall.unplaced);
+        } else {
+            self.stop(census, &counts, starts, shortfall.unplaced);
+        }
 
         if self.plan.is_quiet() && starts.blocked > 0 && census.is_at_rest() {
             texts.push(events::stuck(self.service));
@@ -205,11 +211,11 @@ impl<'a> Round<'a, '_> {
 
     fn start(
         &mut self,
-        census: &Census<'_>,
+        census: &Census<'a>,
         starts: Starts,
         texts: &mut Vec<String>,
         steps: &mut Vec<RolloutStep>,
-    ) -> Placed {
+    ) -> Shortfall {
         let mut count = starts.now;
         let not_before = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now);
         // Only the successors of failed tasks wait. What a lost host or a larger desired count asks for does not.
@@ -236,63 +242,16 @@ impl<'a> Round<'a, '_> {
             count = STARTS_PER_PLAN;
             self.plan.wake_at(self.now);
         }
-        if count == 0 {
-            return Placed::default();
+        if count == 0 && census.waiting().next().is_none() {
+            return Shortfall::default();
         }
         let Some(definition) = self.view.task_definition(&self.primary.task_definition) else {
             self.plan
                 .notes
                 .push(format!("task definition {} no longer exists", self.primary.task_definition));
-            return Placed::default();
+            return Shortfall::default();
         };
-        let leaving = census.not_staying();
-        let rules = fargate::placement_of(self.service, self.view);
-        let mut placer = self.placer(&rules, &definition.facts, &leaving);
-        let template = Template::new(self.service, self.primary, definition, self.now);
-        let mut placed = start::place(&mut placer, &template, count, self.ids);
-        gpu::assign(self.view, &mut placed.tasks);
-        fargate::divide_service(self.service, self.view, &leaving, &mut placed.tasks);
-        self.record_refusals(&placed, texts);
-        placed
-    }
-
-    fn placer<'p>(
-        &mut self,
-        rules: &'p PlacementRules,
-        facts: &'p Facts,
-        leaving: &'p BTreeSet<TaskId>,
-    ) -> Placer<'p>
-    where
-        'a: 'p,
-    {
-        Placer::new(&Request {
-            view: self.view,
-            cluster: &self.service.key.cluster,
-            is_fargate: fargate::is_of(&self.service.spec),
-            rules,
-            facts,
-            counted: Counted::Service { key: &self.service.key, leaving },
-            zone: None,
-            seed: self.ids.short(),
-        })
-    }
-
-    fn record_refusals(&mut self, placed: &Placed, texts: &mut Vec<String>) {
-        self.plan.commands.extend(refusal::to_record(self.service, placed, self.now));
-        if let Some(refusals) = &placed.refusals {
-            self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
-            self.plan.notes.push(refusals.summary());
-            texts.push(refusals.event(self.service.key.name.as_str()));
-        }
-    }
-
-    fn push_starts(&mut self, mut tasks: Vec<Task>) {
-        while !tasks.is_empty() {
-            let rest = tasks.split_off(tasks.len().min(TASKS_PER_COMMAND));
-            let service = Some((self.service.key.clone(), self.service.generation));
-            self.plan.commands.push(Command::StartTasks(StartTasks { service, tasks }));
-            tasks = rest;
-        }
+        self.place(census, definition, count, texts)
     }
 
     fn stop(&mut self, census: &Census<'a>, counts: &Counts, starts: Starts, unplaced: u32) {
@@ -343,13 +302,42 @@ impl<'a> Round<'a, '_> {
         if count == 0 {
             return;
         }
+        let (view, seed, launching) = (self.view, self.ids.short(), self.launching());
         let strategy = &self.service.placement.strategy;
-        let counted = census.present.iter().map(|present| present.task);
-        let seed = self.ids.short();
-        let candidates = census.present.iter().filter(fits).filter(|present| !self.is_protected(present));
-        let candidates = candidates.map(|present| (present.task, present.standing()));
-        let order = Order::new(self.view, strategy, seed, counted, candidates);
-        chosen.extend(order.take(usize::try_from(count).unwrap_or(usize::MAX)).map(|task| task.id));
+        let order = |provider: Option<&str>| {
+            let is_its = |present: &&Present<'a>| provider.is_none() || present.task.provider() == provider;
+            let counted = census.present.iter().filter(is_its).map(|present| present.task);
+            let candidates = census.present.iter().filter(is_its).filter(&fits);
+            let candidates = candidates.filter(|present| !self.is_protected(present));
+            Order::new(
+                view,
+                strategy,
+                seed,
+                counted,
+                candidates.map(|present| (present.task, present.standing())),
+            )
+        };
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let is_divided = launching.strategy.len() > 1
+            && census
+                .present
+                .iter()
+                .filter(&fits)
+                .all(|it| it.part == Part::Current && it.task.provider().is_some());
+        if !is_divided {
+            chosen.extend(order(None).take(count).map(|task| task.id));
+            return;
+        }
+        // Scale-in keeps the proportions of the strategy.
+        let names = launching.strategy.iter().map(|item| item.capacity_provider());
+        let mut orders: BTreeMap<&str, _> = names.map(|name| (name, order(Some(name)).peekable())).collect();
+        let gone: BTreeSet<TaskId> = chosen.iter().copied().collect();
+        let mut division =
+            Division::new(launching.strategy, census.current().filter(|task| !gone.contains(&task.id)));
+        for _ in 0..count {
+            let provider = division.remove(|name| orders.get_mut(name).is_some_and(|it| it.peek().is_some()));
+            chosen.extend(provider.and_then(|name| orders.get_mut(name)?.next()).map(|task| task.id));
+        }
     }
 
     /// Whether scale-in and deployments have to leave it alone. Nothing protects one that fails its health check, or

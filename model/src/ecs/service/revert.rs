@@ -2,12 +2,15 @@
 
 use berth_proto::ecs::v1 as pb;
 
+use super::Service;
+use crate::core::id::DeploymentId;
 use crate::core::wire::Wire;
+use crate::ecs::capacity_provider::{is_custom, is_fargate};
 
 /// The settings of a service with those that belong to a revision as that one had them.
 pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>) -> Wire<pb::Service> {
     let then = revision.to_owned_message();
-    Wire::new(pb::Service {
+    let mut spec = pb::Service {
         load_balancers: then.load_balancers,
         service_registries: then.service_registries,
         service_connect_configuration: then.service_connect_configuration,
@@ -16,5 +19,32 @@ pub(crate) fn reverted(current: &Wire<pb::Service>, revision: &Wire<pb::Service>
         volume_configurations: then.volume_configurations,
         network_configuration: then.network_configuration,
         ..current.to_owned_message()
-    })
+    };
+    if changes_providers(current, revision) {
+        spec.launch_type = then.launch_type;
+        spec.capacity_provider_strategy = then.capacity_provider_strategy;
+        // Fargate allows no placement settings, so they were set or cleared together with the strategy.
+        if is_fargate(current) != is_fargate(revision) {
+            spec.placement_constraints = then.placement_constraints;
+            spec.placement_strategy = then.placement_strategy;
+        }
+    }
+    Wire::new(spec)
+}
+
+/// Whether two revisions differ in their strategies, and one of them uses providers that users created. No such revision
+/// exists below feature level 15, so `apply` may depend on it.
+pub(crate) fn changes_providers(one: &pb::Service, other: &pb::Service) -> bool {
+    let (one, other) = (&one.capacity_provider_strategy, &other.capacity_provider_strategy);
+    (is_custom(one) || is_custom(other)) && one != other
+}
+
+// === impl Service ===
+
+impl Service {
+    /// The settings with the launch type and the strategy of a deployment. One that is being replaced stays on its providers.
+    pub fn launch_spec(&self, deployment: DeploymentId) -> &Wire<pb::Service> {
+        let revision = self.records.revisions.get(&deployment).map(|revision| &revision.spec);
+        revision.filter(|then| changes_providers(&self.spec, then)).unwrap_or(&self.spec)
+    }
 }

@@ -1,7 +1,10 @@
-//! Capacity providers: what may be asked of them. They are kept and shown; nothing scales by them yet.
+//! Validates requests about capacity providers.
+//!
+//! The group of a provider need not exist. Such a provider has only the hosts that were added by hand.
 
 use berth_proto::ecs::v1 as pb;
 
+use crate::autoscaling::Drivers;
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::ClusterName;
@@ -10,12 +13,17 @@ use crate::core::page::{self, Order};
 use crate::core::wire::Wire;
 use crate::core::{enums, tag};
 use crate::ecs::capacity_provider::{BUILT_IN, CapacityProvider};
+use crate::ecs::cluster::Cluster;
 use crate::ecs::limits::CAPACITY_PROVIDERS;
-use crate::ecs::view::capacity_provider::used_by;
+use crate::ecs::view::capacity_provider::{
+    available_in, check_group_is_free, group_name, group_of, listed_by, lists, owned_by, settings, user_in,
+};
 use crate::ecs::view::name;
 use crate::state::State;
-use crate::validate::{Accepted, Admission, failure, unsupported};
+use crate::validate::{Accepted, Admission, failure};
 
+mod managed;
+mod requirements;
 pub(super) mod strategy;
 
 /// Names that AWS keeps for itself. Source: ECS API, `CreateCapacityProvider.name`.
@@ -37,7 +45,8 @@ pub struct Described {
 pub fn create(
     request: &pb::CreateCapacityProviderRequest,
     view: &State,
-    admission: &Admission,
+    drivers: &Drivers,
+    admission: &mut Admission,
 ) -> Accepted<String> {
     let wanted = request.name();
     if !name::is_name(wanted) {
@@ -60,75 +69,150 @@ pub fn create(
         let text = format!("At most {CAPACITY_PROVIDERS} capacity providers are allowed. Delete one first.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    check_cluster(request.cluster.as_deref(), view)?;
-    if request.managed_instances_provider.is_some() {
-        return Err(unsupported("A capacity provider for managed instances"));
+    let cluster = named_cluster(request.cluster.as_deref(), view)?;
+    let mut spec =
+        pb::CapacityProvider { tags: tag::render(&tag::parse(&request.tags)?), ..Default::default() };
+    match (&request.auto_scaling_group_provider, &request.managed_instances_provider) {
+        (Some(_), Some(_)) => {
+            return Err(ApiError::invalid(
+                "Specify either autoScalingGroupProvider or managedInstancesProvider.",
+            ));
+        }
+        (None, None) => return Err(ApiError::invalid("autoScalingGroupProvider can not be blank.")),
+        (Some(group), None) if group.auto_scaling_group_arn().is_empty() => {
+            return Err(ApiError::invalid("autoScalingGroupArn can not be blank."));
+        }
+        (Some(group), None) => spec.auto_scaling_group_provider = Some(with_defaults(group.clone())?),
+        (None, Some(_)) if cluster.is_none() => {
+            return Err(ApiError::invalid("A capacity provider for managed instances needs a cluster."));
+        }
+        (None, Some(managed)) => spec.managed_instances_provider = Some(managed::created(managed)?),
     }
-    let group = request.auto_scaling_group_provider.as_ref();
-    let group = group.ok_or_else(|| ApiError::invalid("autoScalingGroupProvider can not be blank."))?;
-    if group.auto_scaling_group_arn().is_empty() {
-        return Err(ApiError::invalid("autoScalingGroupArn can not be blank."));
-    }
-    let spec = pb::CapacityProvider {
-        auto_scaling_group_provider: Some(with_defaults(group.clone())?),
-        tags: tag::render(&tag::parse(&request.tags)?),
-        ..pb::CapacityProvider::default()
-    };
     let provider = CapacityProvider {
         name: wanted.to_owned(),
-        cluster: None,
+        cluster: cluster
+            .filter(|_| spec.managed_instances_provider.is_some())
+            .map(|cluster| cluster.name.clone()),
         created_at: admission.now,
         spec: Wire::new(spec),
     };
-    Ok((provider.name.clone(), Command::PutCapacityProvider(Box::new(provider))))
+    check_group_is_free(view, &provider)?;
+    put(provider, view, drivers, admission)
 }
 
 /// UpdateCapacityProvider. What is not given stays.
-pub fn update(request: &pb::UpdateCapacityProviderRequest, view: &State) -> Accepted<String> {
-    check_cluster(request.cluster.as_deref(), view)?;
-    let mut provider = own(request.name(), view)?.clone();
-    if request.managed_instances_provider.is_some() {
-        return Err(unsupported("A capacity provider for managed instances"));
-    }
-    let update = request.auto_scaling_group_provider.as_ref();
-    let update = update.ok_or_else(|| ApiError::invalid("autoScalingGroupProvider can not be blank."))?;
+pub fn update(
+    request: &pb::UpdateCapacityProviderRequest,
+    view: &State,
+    drivers: &Drivers,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let cluster = named_cluster(request.cluster.as_deref(), view)?;
+    let mut provider = own(request.name(), cluster, view)?.clone();
     let mut spec = provider.spec.to_owned_message();
-    let mut group = spec.auto_scaling_group_provider.take().unwrap_or_default();
+    let given = (&request.auto_scaling_group_provider, &request.managed_instances_provider);
+    match (spec.managed_instances_provider.take(), given) {
+        (None, (Some(update), None)) => {
+            let group = spec.auto_scaling_group_provider.take().unwrap_or_default();
+            spec.auto_scaling_group_provider = Some(with_defaults(updated(group, update))?);
+        }
+        (Some(old), (None, Some(update))) => {
+            spec.managed_instances_provider = Some(managed::updated(old, update)?)
+        }
+        (None, (None, None)) => return Err(ApiError::invalid("autoScalingGroupProvider can not be blank.")),
+        (None, (_, Some(_))) => {
+            return Err(ApiError::invalid(
+                "The capacity provider can only be updated with autoScalingGroupProvider.",
+            ));
+        }
+        (Some(_), _) => {
+            return Err(ApiError::invalid(
+                "The capacity provider can only be updated with managedInstancesProvider.",
+            ));
+        }
+    }
+    // Terraform polls DescribeCapacityProviders for it.
+    spec.update_status = Some(pb::CapacityProviderUpdateStatus::UpdateComplete.into());
+    provider.spec = Wire::new(spec);
+    put(provider, view, drivers, admission)
+}
+
+/// DeleteCapacityProvider. The response shows it as it was.
+pub fn delete(
+    request: &pb::DeleteCapacityProviderRequest,
+    view: &State,
+    admission: &Admission,
+) -> Accepted<CapacityProvider> {
+    let cluster = named_cluster(request.cluster.as_deref(), view)?;
+    let provider = own(request.capacity_provider(), cluster, view)?;
+    let name = &provider.name;
+    let listing = view.clusters().find(|cluster| lists(cluster, name)).map(|cluster| &cluster.name);
+    let user = listing.or(provider.cluster.as_ref()).and_then(|cluster| user_in(view, cluster, name));
+    let in_use = user.map(|user| format!(" It is in use by {user}."));
+    if let Some(cluster) = listing {
+        return Err(ApiError::invalid(format!(
+            "The capacity provider cannot be deleted because it is associated with cluster: {cluster}. Remove the \
+             capacity provider from the cluster and try again.{}",
+            in_use.unwrap_or_default()
+        )));
+    }
+    if let Some(in_use) = in_use {
+        return Err(ApiError::invalid(format!("The capacity provider cannot be deleted.{in_use}")));
+    }
+    let delete = Command::DeleteCapacityProvider(name.clone());
+    let command = match managed::delete_group(provider, view, admission.now)? {
+        Some(group) => Command::Together(vec![delete, group]),
+        None => delete,
+    };
+    Ok((provider.clone(), command))
+}
+
+fn put(
+    provider: CapacityProvider,
+    view: &State,
+    drivers: &Drivers,
+    admission: &mut Admission,
+) -> Accepted<String> {
+    let group = group_name(&provider).and_then(|name| view.asg().group(&name));
+    if settings(&provider).protects && group.is_some_and(|group| !group.protects_new_instances) {
+        return Err(ApiError::client(
+            "The managed termination protection setting for the capacity provider is invalid. To enable managed \
+             termination protection for a capacity provider, the Auto Scaling group must have instance protection \
+             from scale in enabled.",
+        ));
+    }
+    let group =
+        provider.is_managed_instances().then(|| managed::put_group(&provider, view, drivers, admission));
+    let (name, put) = (provider.name.clone(), Command::PutCapacityProvider(Box::new(provider)));
+    Ok(match group.transpose()? {
+        Some(group) => (name, Command::Together(vec![put, group])),
+        None => (name, put),
+    })
+}
+
+fn updated(
+    mut group: pb::AutoScalingGroupProvider,
+    update: &pb::AutoScalingGroupProviderUpdate,
+) -> pb::AutoScalingGroupProvider {
     if let Some(scaling) = &update.managed_scaling {
-        let mut kept = group.managed_scaling.unwrap_or_default();
-        kept.status = scaling.status.or(kept.status);
-        kept.target_capacity = scaling.target_capacity.or(kept.target_capacity);
-        kept.minimum_scaling_step_size = scaling.minimum_scaling_step_size.or(kept.minimum_scaling_step_size);
-        kept.maximum_scaling_step_size = scaling.maximum_scaling_step_size.or(kept.maximum_scaling_step_size);
-        kept.instance_warmup_period = scaling.instance_warmup_period.or(kept.instance_warmup_period);
-        group.managed_scaling = Some(kept);
+        let old = group.managed_scaling.unwrap_or_default();
+        group.managed_scaling = Some(pb::ManagedScaling {
+            status: scaling.status.or(old.status),
+            target_capacity: scaling.target_capacity.or(old.target_capacity),
+            minimum_scaling_step_size: scaling.minimum_scaling_step_size.or(old.minimum_scaling_step_size),
+            maximum_scaling_step_size: scaling.maximum_scaling_step_size.or(old.maximum_scaling_step_size),
+            instance_warmup_period: scaling.instance_warmup_period.or(old.instance_warmup_period),
+        });
     }
     let protection = update.managed_termination_protection;
     group.managed_termination_protection = protection.or(group.managed_termination_protection);
     group.managed_draining = update.managed_draining.or(group.managed_draining);
-    spec.auto_scaling_group_provider = Some(with_defaults(group)?);
-    provider.spec = Wire::new(spec);
-    Ok((provider.name.clone(), Command::PutCapacityProvider(Box::new(provider))))
+    group
 }
 
-/// DeleteCapacityProvider. The answer shows it as it was.
-pub fn delete(request: &pb::DeleteCapacityProviderRequest, view: &State) -> Accepted<CapacityProvider> {
-    check_cluster(request.cluster.as_deref(), view)?;
-    let given = request.capacity_provider();
-    let provider = own(given, view)?;
-    if let Some(cluster) = used_by(view, &provider.name) {
-        let text = format!(
-            "The capacity provider cannot be deleted because it is associated with cluster: {cluster}. Remove the \
-             capacity provider from the cluster and try again."
-        );
-        return Err(ApiError::invalid(text));
-    }
-    Ok((provider.clone(), Command::DeleteCapacityProvider(provider.name.clone())))
-}
-
-/// DescribeCapacityProviders. None named means all.
+/// DescribeCapacityProviders. Without names it lists all, or those of the cluster.
 pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) -> Result<Described, ApiError> {
-    check_cluster(request.cluster.as_deref(), view)?;
+    let cluster = named_cluster(request.cluster.as_deref(), view)?;
     enums::members::<pb::CapacityProviderField>("include", &request.include)?;
     if request.max_results.is_some_and(|asked| !(1..=10).contains(&asked)) {
         let asked = request.max_results();
@@ -151,7 +235,8 @@ pub fn describe(request: &pb::DescribeCapacityProvidersRequest, view: &State) ->
     }
     if named.is_empty() {
         let made = view.capacity_providers().map(|provider| provider.name.clone());
-        found = BUILT_IN.map(str::to_owned).into_iter().chain(made).collect();
+        let all = || BUILT_IN.map(str::to_owned).into_iter().chain(made).collect();
+        found = cluster.map_or_else(all, |cluster| available_in(view, cluster));
     }
     found.dedup();
     let bounds =
@@ -168,22 +253,34 @@ pub fn put_of_cluster(
     let reference = reference.ok_or_else(|| ApiError::invalid("Cluster can not be blank."))?;
     let mut cluster = name::active_cluster(Some(reference), view)?.clone();
     let mut spec = cluster.spec.to_owned_message();
-    spec.capacity_providers = providers(&request.capacity_providers, view)?;
-    spec.default_capacity_provider_strategy =
-        strategy::of_cluster(&request.default_capacity_provider_strategy, &spec.capacity_providers)?;
+    let given = (&*request.capacity_providers, &*request.default_capacity_provider_strategy);
+    (spec.capacity_providers, spec.default_capacity_provider_strategy) =
+        of_cluster(&cluster.name, given, view)?;
+    for removed in
+        cluster.spec.capacity_providers.iter().filter(|name| !spec.capacity_providers.contains(name))
+    {
+        if let Some(user) =
+            user_in(view, &cluster.name, removed).filter(|_| !BUILT_IN.contains(&removed.as_str()))
+        {
+            let text = format!("The capacity provider {removed} is in use by {user} and cannot be removed.");
+            return Err(ApiError::new(Exception::ResourceInUse, text));
+        }
+    }
     cluster.spec = Wire::new(spec);
     Ok((cluster.name.clone(), Command::UpdateCluster(cluster)))
 }
 
-/// The providers that a cluster is to have, each of which must be there.
-pub(super) fn providers(references: &[String], view: &State) -> Result<Vec<String>, ApiError> {
+/// The providers and the default strategy to store with a cluster. Its providers of managed instances are implied.
+pub(super) fn of_cluster(
+    cluster: &ClusterName,
+    (references, default): (&[String], &[pb::CapacityProviderStrategyItem]),
+    view: &State,
+) -> Result<(Vec<String>, Vec<pb::CapacityProviderStrategyItem>), ApiError> {
     let mut names: Vec<String> = Vec::new();
     for reference in references {
         let name = short(reference, view)?;
-        if !BUILT_IN.contains(&name) && view.capacity_provider(name).is_none() {
-            let text =
-                "The specified capacity provider was not found. Specify a valid name or ARN and try again.";
-            return Err(ApiError::invalid(text));
+        if !BUILT_IN.contains(&name) {
+            check_available(name, cluster, view)?;
         }
         if names.iter().any(|known| known == name) {
             let text = format!("The capacity provider {name} is specified more than once.");
@@ -195,33 +292,58 @@ pub(super) fn providers(references: &[String], view: &State) -> Result<Vec<Strin
         let text = format!("A cluster can have at most {CAPACITY_PROVIDERS} capacity providers.");
         return Err(ApiError::invalid(text));
     }
-    Ok(names)
+    let owned: Vec<String> = owned_by(view, cluster).map(|provider| provider.name.clone()).collect();
+    names.retain(|name| !owned.contains(name));
+    let default = strategy::of_cluster(default, &[names.clone(), owned].concat(), view)?;
+    Ok((names, default))
 }
 
-/// The strategy of a cluster, or in it: the cluster has to have its providers.
-pub(super) fn default_strategy(
-    items: &[pb::CapacityProviderStrategyItem],
-    providers: &[String],
-) -> Result<Vec<pb::CapacityProviderStrategyItem>, ApiError> {
-    strategy::of_cluster(items, providers)
+/// The command that removes the providers which users created from a cluster, so that they can be deleted after it.
+pub(super) fn release(cluster: &Cluster) -> Option<Command> {
+    let mut spec = cluster.spec.to_owned_message();
+    spec.capacity_providers.retain(|name| BUILT_IN.contains(&name.as_str()));
+    spec.default_capacity_provider_strategy.retain(|item| BUILT_IN.contains(&item.capacity_provider()));
+    (spec != *cluster.spec)
+        .then(|| Command::UpdateCluster(Cluster { spec: Wire::new(spec), ..cluster.clone() }))
 }
 
-/// A cluster is named for managed instances alone; one that is named has to be there all the same.
-fn check_cluster(reference: Option<&str>, view: &State) -> Result<(), ApiError> {
-    match reference.filter(|text| !text.is_empty()) {
-        Some(reference) => name::active_cluster(Some(reference), view).map(drop),
+/// The machines of a group join one cluster, so its provider cannot serve a second one.
+fn check_available(name: &str, cluster: &ClusterName, view: &State) -> Result<(), ApiError> {
+    let provider = view.capacity_provider(name).ok_or_else(|| {
+        ApiError::invalid(
+            "The specified capacity provider was not found. Specify a valid name or ARN and try again.",
+        )
+    })?;
+    let is_listed = view.active_cluster(cluster).is_some_and(|cluster| lists(cluster, name));
+    let listing = listed_by(view, name).next().filter(|_| !is_listed && group_of(view, provider).is_some());
+    let listing = listing.map(|other| &other.name);
+    match provider.cluster.as_ref().or(listing).filter(|other| *other != cluster) {
         None => Ok(()),
+        Some(other) => Err(ApiError::invalid(format!(
+            "The capacity provider {name} is already associated with cluster: {other}."
+        ))),
     }
 }
 
-/// One that somebody made, by name or ARN.
-fn own<'a>(reference: &str, view: &'a State) -> Result<&'a CapacityProvider, ApiError> {
+fn named_cluster<'a>(reference: Option<&str>, view: &'a State) -> Result<Option<&'a Cluster>, ApiError> {
+    reference.filter(|text| !text.is_empty()).map(|text| name::active_cluster(Some(text), view)).transpose()
+}
+
+/// A provider that a user created, by name or ARN. One that belongs to another cluster is not found.
+fn own<'a>(
+    reference: &str,
+    cluster: Option<&Cluster>,
+    view: &'a State,
+) -> Result<&'a CapacityProvider, ApiError> {
     let name = short(reference, view)?;
     if BUILT_IN.contains(&name) {
         let text = "The specified capacity provider is reserved and cannot be changed or deleted.";
         return Err(ApiError::invalid(text));
     }
-    view.capacity_provider(name).ok_or_else(|| {
+    let is_there = |provider: &&CapacityProvider| {
+        provider.cluster.as_ref().zip(cluster).is_none_or(|(owner, cluster)| *owner == cluster.name)
+    };
+    view.capacity_provider(name).filter(is_there).ok_or_else(|| {
         ApiError::invalid(
             "The specified capacity provider does not exist. Specify a valid name or ARN and try again.",
         )

@@ -28,14 +28,12 @@ pub fn create(
     let tags = tag::parse(&request.tags)?;
     let given = request.service_connect_defaults.as_ref();
     let (defaults, made) = default_namespace(given, view, admission)?;
-    let capacity_providers = capacity_provider::providers(&request.capacity_providers, view)?;
-    let strategy = &request.default_capacity_provider_strategy;
+    let given = (&*request.capacity_providers, &*request.default_capacity_provider_strategy);
+    let (capacity_providers, default_capacity_provider_strategy) =
+        capacity_provider::of_cluster(&name, given, view)?;
     let spec = pb::Cluster {
         tags: tag::render(&tags),
-        default_capacity_provider_strategy: capacity_provider::default_strategy(
-            strategy,
-            &capacity_providers,
-        )?,
+        default_capacity_provider_strategy,
         capacity_providers,
         settings: settings_of_new(&request.settings, view, admission)?,
         configuration: configuration(request.configuration.as_ref())?,
@@ -92,9 +90,11 @@ pub fn update_settings(request: &pb::UpdateClusterSettingsRequest, view: &State)
 
 /// DeleteCluster.
 pub fn delete(request: &pb::DeleteClusterRequest, view: &State) -> Accepted<ClusterName> {
-    let name = required(request.cluster.as_deref(), view)?.name.clone();
+    let cluster = required(request.cluster.as_deref(), view)?;
+    let name = cluster.name.clone();
     check_empty(view, &name)?;
-    Ok((name.clone(), Command::DeleteCluster(name)))
+    let release = capacity_provider::release(cluster).into_iter().collect();
+    Ok((name.clone(), together(release, Command::DeleteCluster(name))))
 }
 
 /// DescribeClusters. `include` is a matter of rendering: see [`crate::core::enums::members`].

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
 
-use super::placement;
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, InstanceId};
@@ -13,6 +12,7 @@ use crate::core::{enums, page};
 use crate::ecs::command::SetInstanceStatus;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::limits::INSTANCES_PER_UPDATE;
+use crate::ecs::placement::parse;
 use crate::ecs::view::fit::Situation;
 use crate::ecs::view::name;
 use crate::state::State;
@@ -104,7 +104,7 @@ pub fn list(request: &pb::ListContainerInstancesRequest, view: &State) -> Listed
     let cluster = &name::active_cluster(request.cluster.as_deref(), view)?.name;
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let filter = request.filter.as_deref().filter(|filter| !filter.is_empty());
-    let filter = filter.map(|text| placement::expression("filter", text)).transpose()?;
+    let filter = filter.map(|text| parse::expression("filter", text)).transpose()?;
     let status = enums::member::<pb::ContainerInstanceStatus>("status", request.status)?;
     let matches = |instance: &&Arc<ContainerInstance>| match status {
         None => instance.status != InstanceStatus::Inactive,

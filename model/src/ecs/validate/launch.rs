@@ -3,16 +3,17 @@
 use berth_proto::AwsName;
 use berth_proto::ecs::v1 as pb;
 
-use super::capacity_provider::default_strategy;
-use super::placement;
+use super::capacity_provider::strategy;
 use crate::core::enums::member;
 use crate::core::error::{ApiError, Exception};
 use crate::ec2::view::subnet;
-use crate::ecs::capacity_provider::BUILT_IN;
+use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::cluster::Cluster;
-use crate::ecs::placement::PlacementRules;
+use crate::ecs::placement::{PlacementRules, parse};
 use crate::ecs::task_definition::TaskDefinition;
+use crate::ecs::view::capacity_provider::{available_in, has_capacity};
 use crate::ecs::view::fargate;
+use crate::state::State;
 use crate::validate::unsupported;
 
 /// Source: ECS API, `AwsVpcConfiguration`.
@@ -46,22 +47,33 @@ pub(super) struct Launched {
 
 impl Launch<'_> {
     /// Refuses what this definition cannot be launched with, and what no instance here can run.
-    pub(super) fn check(&self, definition: &TaskDefinition) -> Result<Launched, ApiError> {
+    pub(super) fn check(&self, definition: &TaskDefinition, view: &State) -> Result<Launched, ApiError> {
         let asked = member("launchType", self.launch_type)?;
-        let strategy = self.strategy(asked, definition)?;
-        let launch_type =
-            if strategy.is_empty() { asked.unwrap_or(pb::LaunchType::Ec2) } else { pb::LaunchType::Fargate };
+        let strategy = self.strategy(asked, definition, view)?;
+        let launch_type = match strategy.first() {
+            None => asked.unwrap_or(pb::LaunchType::Ec2),
+            Some(_) if !is_custom(&strategy) => pb::LaunchType::Fargate,
+            Some(item) if strategy::is_managed(item, view) => pb::LaunchType::ManagedInstances,
+            Some(_) => pb::LaunchType::Ec2,
+        };
         check_compatible(launch_type, definition)?;
         let given = self.platform_version.filter(|version| !version.is_empty());
         let platform_version = match launch_type {
             pb::LaunchType::Fargate => Some(platform_version(given, &definition.definition)?.to_owned()),
-            // EXTERNAL is ECS's word for tasks on one's own hosts, which all of these are.
-            pb::LaunchType::Ec2 | pb::LaunchType::External if given.is_none() => None,
-            pb::LaunchType::Ec2 | pb::LaunchType::External => {
-                let message = "The platform version must be null when specifying an EC2 launch type.";
+            pb::LaunchType::ManagedInstances if strategy.is_empty() => {
+                let message =
+                    "To use managed instances, specify a capacityProviderStrategy and omit the launchType.";
                 return Err(ApiError::invalid(message));
             }
-            pb::LaunchType::ManagedInstances | pb::LaunchType::Unspecified => {
+            // EXTERNAL is ECS's word for tasks on one's own hosts, which all of these are.
+            pb::LaunchType::Ec2 | pb::LaunchType::External | pb::LaunchType::ManagedInstances => {
+                if given.is_some() {
+                    let message = "The platform version must be null when specifying an EC2 launch type.";
+                    return Err(ApiError::invalid(message));
+                }
+                None
+            }
+            pb::LaunchType::Unspecified => {
                 return Err(unsupported(&format!("The launchType {}", launch_type.aws_name())));
             }
         };
@@ -70,31 +82,28 @@ impl Launch<'_> {
         Ok(Launched { launch_type, platform_version, strategy })
     }
 
-    /// The strategy that holds, with its defaults; none when there is a launch type.
+    /// The strategy that applies, with its defaults; none when there is a launch type.
     fn strategy(
         &self,
         asked: Option<pb::LaunchType>,
         definition: &TaskDefinition,
+        view: &State,
     ) -> Result<Vec<pb::CapacityProviderStrategyItem>, ApiError> {
-        let of_cluster = &self.cluster.spec;
-        let is_built_in =
-            |item: &pb::CapacityProviderStrategyItem| BUILT_IN.contains(&item.capacity_provider());
         if asked.is_some() && !self.strategy.is_empty() {
             return Err(launch_type_and_strategy());
         }
         if !self.strategy.is_empty() {
-            let strategy = default_strategy(self.strategy, &of_cluster.capacity_providers)?;
-            if strategy.iter().all(is_built_in) {
-                return Ok(strategy);
-            }
-            return Err(unsupported("A capacityProviderStrategy with Auto Scaling groups"));
+            return strategy::of_cluster(self.strategy, &available_in(view, self.cluster), view);
         }
-        // The default of the cluster keeps nothing from running that can run on one's own hosts alone.
-        let default = &of_cluster.default_capacity_provider_strategy;
-        let holds = asked.is_none()
-            && default.iter().all(is_built_in)
-            && check_compatible(pb::LaunchType::Fargate, definition).is_ok();
-        Ok(if holds { default.clone() } else { Vec::new() })
+        // The default must not strand tasks that run without it. Earlier versions stored defaults whose providers have no hosts.
+        let default = &self.cluster.spec.default_capacity_provider_strategy;
+        let applies = asked.is_none()
+            && if is_custom(default) {
+                default.iter().all(|item| has_capacity(view, &self.cluster.name, item.capacity_provider()))
+            } else {
+                check_compatible(pb::LaunchType::Fargate, definition).is_ok()
+            };
+        Ok(if applies { default.clone() } else { Vec::new() })
     }
 }
 
@@ -179,7 +188,7 @@ fn asked(
     constraints: &[pb::PlacementConstraint],
     strategy: &[pb::PlacementStrategy],
 ) -> Result<PlacementRules, ApiError> {
-    let rules = placement::rules(constraints, strategy)?;
+    let rules = parse::rules(constraints, strategy)?;
     if !is_fargate {
         return Ok(rules);
     }

@@ -88,6 +88,7 @@ pub fn list(request: &pb::ListServicesRequest, view: &State) -> Listed<ServiceKe
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, LIST_RESULTS)?;
     let matches = |service: &&Arc<Service>| {
         service.status == ServiceStatus::Active
+            && service.key.name.daemon().is_none()
             && launch_type.is_none_or(|wanted| service.spec.launch_type() == wanted)
             && scheduling.is_none_or(|wanted| service.spec.scheduling_strategy() == wanted)
             && management.is_none_or(|wanted| wanted == pb::ResourceManagementType::Customer)

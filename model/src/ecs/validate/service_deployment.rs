@@ -10,6 +10,7 @@ use crate::core::id::{ClusterName, DeploymentId, HookId, ServiceDeploymentId, Se
 use crate::core::page::{self, Order};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
+use crate::ecs::capacity_provider::pool;
 use crate::ecs::command::{
     ContinueServiceDeployment, NewDeployment, RollBackService, ServiceUpdate, StopServiceDeployment,
 };
@@ -20,6 +21,8 @@ use crate::ecs::service::rollout::{
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::view::capacity_provider::available_in;
+use crate::ecs::view::launch::reverted_rules;
 use crate::ecs::view::name;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed, check_names, failure, unsupported};
@@ -183,6 +186,17 @@ pub fn roll_back(
     if let Some(lost) = groups.find(|arn| view.elb().group(arn, view.scope()).is_none()) {
         return Err(ApiError::client(format!("The target group {lost} of the revision no longer exists.")));
     }
+    let available = view.cluster(&service.key.cluster).map(|it| available_in(view, it)).unwrap_or_default();
+    let mut providers = revision
+        .spec
+        .capacity_provider_strategy
+        .iter()
+        .filter_map(|it| pool(it.capacity_provider.as_deref()));
+    if let Some(lost) = providers.find(|name| available.iter().all(|known| known != name)) {
+        let message =
+            format!("The capacity provider {lost} of the revision is no longer associated with the cluster.");
+        return Err(ApiError::client(message));
+    }
     let record = NewRecord { id: admission.ids.service_deployment(), images: revision.images.clone() };
     let key = service.key.clone();
     let mut spec = reverted(&service.spec, &revision.spec).to_owned_message();
@@ -195,7 +209,7 @@ pub fn roll_back(
             generation: service.generation,
             desired_count: None,
             bounds: None,
-            placement: None,
+            placement: Some(reverted_rules(service, &revision.spec).into_owned()),
             spec: Some(Wire::new(spec)),
             deployment: Some(NewDeployment { id, task_definition, record: Some(record.clone()) }),
             settings: None,
@@ -282,7 +296,7 @@ pub fn parts<'a>(kind: &str, arn: &'a str, view: &State) -> Result<(ServiceKey, 
     name::check_scope(arn, view)?;
     let part = resource_part(kind, arn).map_err(|_| malformed())?;
     match part.split('/').collect::<Vec<_>>().as_slice() {
-        [cluster, service, id] => {
+        [cluster, service, id] if ServiceName::new(service).daemon().is_none() => {
             let key = ServiceKey { cluster: ClusterName::new(cluster), name: ServiceName::new(service) };
             Ok((key, id))
         }

@@ -8,7 +8,7 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, TaskDefinitionKey};
 use crate::core::tag::{self, Tag};
 use crate::ecs::command::{Taggable, Tagging};
-use crate::ecs::view::name;
+use crate::ecs::view::{daemon, name};
 use crate::state::State;
 use crate::validate::Accepted;
 
@@ -88,6 +88,15 @@ fn resource(arn: &str, view: &State) -> Result<Taggable, ApiError> {
             let id = name::instance(arn, &cluster(in_cluster()?, view)?, view)?;
             view.instance(id).map(|_| Taggable::Instance(id))
         }
+        "daemon" => {
+            daemon::key(arn, view).filter(|key| daemon::service(key, view).is_some()).map(Taggable::Service)
+        }
+        "daemon-task-definition" => match daemon::definition_reference(arn, view)? {
+            name::DefinitionReference::Latest(_) => return Err(malformed(arn)),
+            name::DefinitionReference::Exactly(key) => {
+                view.task_definition(&key).is_some().then_some(Taggable::TaskDefinition(key))
+            }
+        },
         "task-definition" => definition(arn, view)?.map(Taggable::TaskDefinition),
         "capacity-provider" => {
             let name = resource_part(kind, arn).map_err(|_| malformed(arn))?;

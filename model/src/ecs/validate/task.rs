@@ -14,7 +14,7 @@ use crate::ecs::placement::refusal::Refusal;
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::ecs::view::name;
 use crate::state::{State, TaskSet};
-use crate::validate::{Accepted, Found, Listed, check_names, unsupported};
+use crate::validate::{Accepted, Found, Listed, check_names};
 
 pub(crate) use start::with_placement;
 pub use start::{Start, run, start};
@@ -81,6 +81,13 @@ pub fn list(request: &pb::ListTasksRequest, view: &State) -> Listed<TaskId> {
     Ok(bounds.take(ids, TaskId::to_string))
 }
 
+/// The service of the managed daemon with this name.
+fn daemon(name: &str, cluster: &ClusterName, view: &State) -> Result<crate::core::id::ServiceKey, ApiError> {
+    let key = crate::ecs::view::daemon::key_of(cluster.as_str(), name);
+    key.filter(|key| view.service(key).is_some())
+        .ok_or_else(|| ApiError::invalid(format!("Daemon not found: {name}.")))
+}
+
 /// How a task was launched.
 fn launch_type(task: &Task) -> pb::LaunchType {
     let said = task.spec.as_ref().and_then(|spec| spec.to_owned_message().launch_type);
@@ -109,9 +116,6 @@ impl<'a> Filter<'a> {
         fn given(text: Option<&String>) -> Option<&str> {
             text.map(String::as_str).filter(|text| !text.is_empty())
         }
-        if given(request.daemon_name.as_ref()).is_some() {
-            return Err(unsupported("daemonName"));
-        }
         let desired = match enums::member("desiredStatus", request.desired_status)? {
             None | Some(pb::DesiredStatus::Running | pb::DesiredStatus::Unspecified) => {
                 Some(DesiredStatus::Running)
@@ -127,10 +131,15 @@ impl<'a> Filter<'a> {
         if service.as_ref().is_some_and(|key| view.service(key).is_none()) {
             return Err(ApiError::service_not_found());
         }
+        let daemon =
+            given(request.daemon_name.as_ref()).map(|name| daemon(name, cluster, view)).transpose()?;
+        if daemon.is_some() && service.is_some() {
+            return Err(ApiError::invalid("daemonName cannot be used together with serviceName."));
+        }
         let filter = Self {
             desired,
             instance,
-            service,
+            service: service.or(daemon),
             family: given(request.family.as_ref()),
             started_by: given(request.started_by.as_ref()),
             launch_type,

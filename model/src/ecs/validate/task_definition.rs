@@ -41,11 +41,21 @@ pub fn register(
     view: &State,
     admission: &Admission,
 ) -> Accepted<TaskDefinitionKey> {
-    let family = request.family();
-    if family.is_empty() {
+    let definition = build(request, Family::new(request.family()), view, admission)?;
+    Ok((definition.key.clone(), Command::RegisterTaskDefinition(Box::new(definition))))
+}
+
+/// Validates a request, and makes it the next revision of `family`.
+pub(super) fn build(
+    request: &pb::RegisterTaskDefinitionRequest,
+    family: Family,
+    view: &State,
+    admission: &Admission,
+) -> Result<TaskDefinition, ApiError> {
+    if request.family().is_empty() {
         return Err(ApiError::client("Family should not be null or empty."));
     }
-    if !name::is_name(family) {
+    if !name::is_name(request.family()) {
         return Err(ApiError::client("Family contains invalid characters."));
     }
     let tags = tag::parse(&request.tags)?;
@@ -54,10 +64,8 @@ pub fn register(
     if !facts.volumes.is_empty() {
         facts.required_attributes.push(crate::volume::CAPABILITY.to_owned());
     }
-    let family = Family::new(family);
-    let key = TaskDefinitionKey { revision: view.last_revision(&family) + 1, family };
-    let command = Command::RegisterTaskDefinition(Box::new(TaskDefinition {
-        key: key.clone(),
+    Ok(TaskDefinition {
+        key: TaskDefinitionKey { revision: view.last_revision(&family) + 1, family },
         status: TaskDefinitionStatus::Active,
         definition: Wire::new(definition),
         facts,
@@ -66,8 +74,7 @@ pub fn register(
         registered_by: admission.principal.clone(),
         deregistered_at: None,
         delete_requested_at: None,
-    }));
-    Ok((key, command))
+    })
 }
 
 /// DeregisterTaskDefinition.
@@ -161,7 +168,7 @@ pub fn list(request: &pb::ListTaskDefinitionsRequest, view: &State) -> Listed<Ta
     };
     let bounds = page::parse(request.next_token.as_deref(), request.max_results, page::DEFAULT_RESULTS)?;
     let family = request.family_prefix.as_deref().filter(|family| !family.is_empty()).map(Family::new);
-    let matches = |definition: &&Arc<TaskDefinition>| definition.status == status;
+    let matches = |it: &&Arc<TaskDefinition>| it.status == status && it.key.family.daemon().is_none();
     let keys = |definition: &Arc<TaskDefinition>| definition.key.clone();
     // Of one family only its revisions are looked at: they begin with 1.
     let edge = |revision| family.clone().map(|family| TaskDefinitionKey { family, revision });
@@ -197,7 +204,7 @@ pub fn list_families(request: &pb::ListTaskDefinitionFamiliesRequest, view: &Sta
             pb::TaskDefinitionFamilyStatus::Inactive => any && !active,
             pb::TaskDefinitionFamilyStatus::All | pb::TaskDefinitionFamilyStatus::Unspecified => any,
         };
-        wanted && family.as_str().starts_with(prefix)
+        wanted && family.daemon().is_none() && family.as_str().starts_with(prefix)
     };
     let families = view.families_after(bounds.after_name()).filter(matches).cloned();
     Ok(bounds.take(families, Family::to_string))

@@ -42,7 +42,7 @@ pub fn create(
         platform_version: request.platform_version.as_deref(),
         network: request.network_configuration.as_ref(),
     };
-    let launched = launch.check(definition)?;
+    let launched = launch.check(definition, view)?;
     if service.task_sets.len() >= TASK_SETS {
         let message = format!("At most {TASK_SETS} task sets are allowed in a service.");
         return Err(ApiError::new(Exception::LimitExceeded, message));

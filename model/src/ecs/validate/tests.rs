@@ -1,5 +1,6 @@
 //! Tests of requests to ECS.
 
+mod capacity_provider;
 mod cluster;
 mod container_instance;
 mod express;

@@ -1,15 +1,290 @@
-//! Which cluster uses a capacity provider.
+//! Capacity providers: their groups, their users, and the tasks that wait for them.
 
+use std::borrow::Cow;
+use std::time::Duration;
+
+use berth_proto::ecs::v1 as pb;
+
+use super::fargate;
+use super::launch::Launching;
+use crate::autoscaling::Group;
+use crate::core::arn::kind_and_name;
+use crate::core::error::ApiError;
 use crate::core::id::ClusterName;
+use crate::ecs::capacity_provider::{ATTRIBUTE, CapacityProvider};
+use crate::ecs::cluster::Cluster;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::placement::PlacementRules;
+use crate::ecs::service::{Service, ServiceStatus};
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::ecs::task_definition::Facts;
 use crate::state::State;
+use crate::volume;
 
-/// A cluster whose providers or default strategy name this one.
-pub fn used_by<'a>(state: &'a State, name: &str) -> Option<&'a ClusterName> {
-    let mut clusters = state.clusters();
-    let user = clusters.find(|cluster| {
-        let strategy = &cluster.spec.default_capacity_provider_strategy;
-        cluster.spec.capacity_providers.iter().any(|used| used == name)
-            || strategy.iter().any(|item| item.capacity_provider() == name)
-    });
-    user.map(|cluster| &cluster.name)
+/// What precedes the name in the ARN of a group.
+const GROUP_NAME: &str = ":autoScalingGroupName/";
+
+/// How a provider manages its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Managed scaling.
+    pub is_scaling: bool,
+    /// `targetCapacity`.
+    pub target_percent: u32,
+    /// `minimumScalingStepSize`.
+    pub min_step: u32,
+    /// `maximumScalingStepSize`.
+    pub max_step: u32,
+    /// Managed termination protection.
+    pub protects: bool,
+    /// Managed draining.
+    pub drains: bool,
+    /// `scaleInAfter` of managed instances. `Duration::MAX` means never.
+    pub idle: Option<Duration>,
+}
+
+/// What adds instances for a task that fits nowhere.
+#[derive(Clone, Copy, Debug)]
+pub enum Supply<'a> {
+    /// A provider with managed scaling.
+    Provider(&'a CapacityProvider),
+    /// The group that backs Fargate.
+    Fargate(&'a Group),
+}
+
+/// The provider of a group. If several named it before it existed, that is the oldest.
+pub fn of_group<'a>(view: &'a State, group: &str) -> Option<&'a CapacityProvider> {
+    let names_it = |provider: &&CapacityProvider| group_name(provider).as_deref() == Some(group);
+    view.capacity_providers().filter(names_it).min_by_key(|provider| provider.created_at)
+}
+
+/// The group of a provider. Without one, it has only the instances that were added by hand.
+pub fn group_of<'a>(view: &'a State, provider: &CapacityProvider) -> Option<&'a Group> {
+    let group = view.asg().group(&group_name(provider)?)?;
+    of_group(view, &group.name).is_some_and(|owner| owner.name == provider.name).then_some(&**group)
+}
+
+/// Rejects a second provider of an existing group.
+pub(crate) fn check_group_is_free(view: &State, new: &CapacityProvider) -> Result<(), ApiError> {
+    let group = group_name(new).filter(|name| view.asg().group(name).is_some());
+    match group.and_then(|name| of_group(view, &name)) {
+        None => Ok(()),
+        Some(owner) => Err(ApiError::client(format!(
+            "The specified Auto Scaling group ARN is already being used by another capacity provider: {}. Specify a \
+             unique Auto Scaling group ARN and try again.",
+            owner.name
+        ))),
+    }
+}
+
+/// The name of the group that a provider refers to, which need not exist.
+pub fn group_name(provider: &CapacityProvider) -> Option<String> {
+    if provider.is_managed_instances() {
+        // The group of a deleted provider with the same name may still have machines.
+        return Some(format!("ecs-{:.200}-{:x}", provider.name, provider.created_at.unix_ms()));
+    }
+    let reference = provider.spec.auto_scaling_group_provider.as_ref()?.auto_scaling_group_arn();
+    match reference.strip_prefix("arn:") {
+        Some(arn) => arn.split_once(GROUP_NAME).map(|(_, name)| name.to_owned()),
+        None => Some(reference.to_owned()),
+    }
+}
+
+/// The settings of a provider, with their defaults.
+pub fn settings(provider: &CapacityProvider) -> Settings {
+    let group = provider.spec.auto_scaling_group_provider.as_ref();
+    let scaling = group.and_then(|group| group.managed_scaling).unwrap_or_default();
+    let number = |value: Option<i32>, default| value.map_or(default, i32::unsigned_abs);
+    let managed = provider.spec.managed_instances_provider.as_ref();
+    let after = managed.and_then(|managed| managed.infrastructure_optimization?.scale_in_after);
+    Settings {
+        is_scaling: managed.is_some() || scaling.status() == pb::ManagedScalingStatus::Enabled,
+        target_percent: number(scaling.target_capacity, 100),
+        min_step: number(scaling.minimum_scaling_step_size, 1),
+        max_step: number(scaling.maximum_scaling_step_size, 10_000),
+        protects: group.is_some_and(|it| {
+            it.managed_termination_protection() == pb::ManagedTerminationProtection::Enabled
+        }),
+        drains: group.is_none_or(|group| group.managed_draining() != pb::ManagedDraining::Disabled),
+        idle: after.map(|seconds| u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)),
+    }
+}
+
+/// The cluster that owns a provider or lists it.
+pub fn used_by<'a>(view: &'a State, name: &str) -> Option<&'a ClusterName> {
+    let owner = view.capacity_provider(name).and_then(|provider| provider.cluster.as_ref());
+    owner.or_else(|| listed_by(view, name).next().map(|cluster| &cluster.name))
+}
+
+/// The ACTIVE clusters whose providers or default strategy name this one.
+pub fn listed_by<'a>(view: &'a State, name: &str) -> impl Iterator<Item = &'a Cluster> {
+    view.clusters()
+        .filter(move |cluster| view.active_cluster(&cluster.name).is_some() && lists(cluster, name))
+}
+
+/// Whether a cluster's providers or default strategy name this one.
+pub(crate) fn lists(cluster: &Cluster, name: &str) -> bool {
+    cluster.spec.capacity_providers.iter().any(|used| used == name)
+        || is_in(&cluster.spec.default_capacity_provider_strategy, name)
+}
+
+/// The providers of managed instances that belong to a cluster.
+pub fn owned_by<'a>(view: &'a State, cluster: &ClusterName) -> impl Iterator<Item = &'a CapacityProvider> {
+    view.capacity_providers().filter(move |provider| provider.cluster.as_ref() == Some(cluster))
+}
+
+/// The names of all providers that a cluster can use.
+pub fn available_in(view: &State, cluster: &Cluster) -> Vec<String> {
+    let owned = owned_by(view, &cluster.name).map(|provider| &provider.name);
+    cluster.spec.capacity_providers.iter().chain(owned).cloned().collect()
+}
+
+/// A service, a daemon or a task of this cluster that uses a provider, such as `service web`.
+pub(crate) fn user_in(view: &State, cluster: &ClusterName, name: &str) -> Option<String> {
+    let uses = |service: &Service| {
+        let sets = service.task_sets.iter().map(|set| set.id());
+        let mut all = service.deployments.iter().map(|deployment| deployment.id).chain(sets);
+        let of_daemon = |id| {
+            view.daemons()
+                .settings(&service.key, id)
+                .is_some_and(|it| it.providers.iter().any(|it| it == name))
+        };
+        all.any(|id| is_in(Launching::strategy_of(service, id), name) || of_daemon(id))
+    };
+    let mut active = view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active);
+    if let Some(service) = active.find(|service| uses(service)) {
+        let (kind, name) = kind_and_name(&service.key);
+        return Some(format!("{kind} {name}"));
+    }
+    let mut tasks = view.tasks_in(cluster).filter(|task| task.shown_desired() == DesiredStatus::Running);
+    tasks.find(|task| task.pool() == Some(name)).map(|task| format!("task {}", task.id))
+}
+
+/// Whether a provider has a group, or an instance in this cluster.
+pub(crate) fn has_capacity(view: &State, cluster: &ClusterName, name: &str) -> bool {
+    let mut instances = view.instances_in(cluster).filter(|it| it.status != InstanceStatus::Inactive);
+    view.capacity_provider(name).is_some_and(|provider| group_of(view, provider).is_some())
+        || instances.any(|instance| instance.attribute(ATTRIBUTE) == Some(name))
+}
+
+/// What to tell about a task without a strategy that fits nowhere, if a provider of its cluster would have scaled out.
+pub(crate) fn strategy_hint(view: &State, cluster: &ClusterName) -> Option<String> {
+    let names = available_in(view, view.cluster(cluster)?);
+    let mut providers = names.iter().filter_map(|name| view.capacity_provider(name));
+    let name = &providers.find(|provider| settings(provider).is_scaling)?.name;
+    Some(format!(
+        "The capacity provider {name} does not scale out for tasks without a capacity provider strategy."
+    ))
+}
+
+/// The queued tasks for which a group must make room, when its machines join `cluster`. No task waits for two groups.
+pub fn waiting<'a>(view: &'a State, group: &'a Group, cluster: &'a ClusterName) -> Vec<&'a Task> {
+    let provider = of_group(view, &group.name).filter(|provider| settings(provider).is_scaling);
+    let mut waiting = Vec::new();
+    for queue in view.queues() {
+        let pool = provider.filter(|_| queue == cluster).map(|provider| provider.name.as_str());
+        let backs = group.tuning.backs_fargate
+            && fargate::backing_group(view, queue).is_some_and(|backer| backer.name == group.name);
+        if pool.is_none() && !backs {
+            continue;
+        }
+        let is_own =
+            |task: &&Task| if fargate::is_one(task) { backs } else { pool.is_some() && task.pool() == pool };
+        let is_free = |task: &&Task| {
+            let service = task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
+            view.task_definition(&task.definition)
+                .is_some_and(|it| !is_pinned(view, queue, service, &it.facts))
+        };
+        waiting.extend(view.queued_in(queue).map(AsRef::as_ref).filter(is_own).filter(is_free));
+    }
+    waiting
+}
+
+/// The rules with which a task is placed, including the constraint of its provider.
+pub fn rules_of<'a>(task: &'a Task, view: &'a State) -> Cow<'a, PlacementRules> {
+    match task.service().and_then(|key| view.service(&key)).zip(task.deployment()) {
+        Some((service, deployment)) => Launching::of(view, service, deployment).rules(task.pool()),
+        None => task.scheduling.rules.as_deref().map_or_else(Cow::default, Cow::Borrowed),
+    }
+}
+
+/// Whether a persistent volume binds such a task to one instance, so that a new instance cannot help it.
+pub(crate) fn is_pinned(
+    view: &State,
+    cluster: &ClusterName,
+    service: Option<&Service>,
+    facts: &Facts,
+) -> bool {
+    let claims = volume::view::claims(view, service, facts);
+    claims.iter().any(|claim| view.volume(cluster, &claim.name).is_some_and(|volume| volume.host.is_some()))
+}
+
+fn is_in(strategy: &[pb::CapacityProviderStrategyItem], name: &str) -> bool {
+    strategy.iter().any(|item| item.capacity_provider() == name)
+}
+
+// === impl Supply ===
+
+impl<'a> Supply<'a> {
+    /// What adds instances for a Fargate task, or for a task of the provider `pool`. Without one the task does not wait.
+    pub fn of(view: &'a State, cluster: &ClusterName, is_fargate: bool, pool: Option<&str>) -> Option<Self> {
+        if is_fargate {
+            return fargate::backing_group(view, cluster).map(Self::Fargate);
+        }
+        view.capacity_provider(pool?).filter(|provider| settings(provider).is_scaling).map(Self::Provider)
+    }
+
+    /// The same for an existing task.
+    pub fn of_task(view: &'a State, task: &Task) -> Option<Self> {
+        Self::of(view, &task.cluster, fargate::is_one(task), task.pool())
+    }
+
+    /// Whether more instances can be expected.
+    pub(crate) fn can_grow(self, view: &State, cluster: &ClusterName) -> bool {
+        self.growing(view, cluster).is_ok()
+    }
+
+    /// `capacity provider NAME` or `Auto Scaling group NAME`.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Provider(provider) => format!("capacity provider {}", provider.name),
+            Self::Fargate(group) => format!("Auto Scaling group {}", group.name),
+        }
+    }
+
+    /// Why no instance is coming, if that is known: a sentence with a leading space, or nothing.
+    pub(crate) fn obstacle(self, view: &State, cluster: &ClusterName) -> String {
+        let failure = |group: &Group| {
+            let backoff = view.asg().status(&group.name)?.launch_backoff.as_ref()?;
+            Some(format!(" The group {} failed to launch an instance: {}", group.name, backoff.reason))
+        };
+        self.growing(view, cluster).map_or_else(|why| format!(" {why}"), |it| failure(it).unwrap_or_default())
+    }
+
+    /// The group, or why it cannot grow.
+    fn growing(self, view: &'a State, cluster: &ClusterName) -> Result<&'a Group, String> {
+        let group = match self {
+            Self::Fargate(group) => group,
+            Self::Provider(provider) => group_of(view, provider).ok_or_else(|| {
+                let name = &provider.name;
+                format!(
+                    "The provider has no Auto Scaling group: add hosts with the attribute {ATTRIBUTE}={name}."
+                )
+            })?,
+        };
+        let (name, max) = (&group.name, group.max);
+        let joins = view.asg().status(name).and_then(|status| status.cluster.as_ref());
+        let joined = view.asg().machines_of(name).filter(|it| it.is_active() && !it.is_starting()).count();
+        if group.is_deleting {
+            Err(format!("The group {name} is being deleted."))
+        } else if let (Self::Provider(_), Some(other)) = (self, joins.filter(|joins| *joins != cluster)) {
+            Err(format!("The machines of the group {name} join the cluster {other}."))
+        } else if group.is_suspended("Launch") {
+            Err(format!("The process Launch of the group {name} is suspended."))
+        } else if u32::try_from(joined).unwrap_or(u32::MAX) >= max {
+            Err(format!("The group {name} has reached its maximum size of {max}."))
+        } else {
+            Ok(group)
+        }
+    }
 }

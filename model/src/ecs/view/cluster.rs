@@ -9,6 +9,12 @@ use crate::state::State;
 /// Says what is still in a cluster, with the exception that ECS has for it.
 pub fn check_empty(state: &State, name: &ClusterName) -> Result<(), ApiError> {
     let refuse = |exception, message: &str| Err(ApiError::new(exception, message));
+    if super::daemon::services_in(name, state).next().is_some() {
+        return refuse(
+            Exception::ClusterContainsServices,
+            "The Cluster cannot be deleted while Daemons are active.",
+        );
+    }
     if state.services_in(name).any(|service| service.status != ServiceStatus::Inactive) {
         return refuse(
             Exception::ClusterContainsServices,
@@ -20,6 +26,11 @@ pub fn check_empty(state: &State, name: &ClusterName) -> Result<(), ApiError> {
             Exception::ClusterContainsTasks,
             "The Cluster cannot be deleted while Tasks are active.",
         );
+    }
+    if let Some(provider) = super::capacity_provider::owned_by(state, name).next() {
+        let message =
+            format!("The Cluster cannot be deleted while it has the capacity provider {}.", provider.name);
+        return refuse(Exception::ClusterContainsCapacityProvider, &message);
     }
     if state.instances_in(name).any(|instance| instance.status != InstanceStatus::Inactive) {
         return refuse(

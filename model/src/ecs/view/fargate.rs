@@ -2,20 +2,18 @@
 //! Here they run beside all others, and keep off their host.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
 
-use crate::core::id::{ClusterName, TaskId};
-use crate::core::wire::Wire;
-use crate::ecs::capacity_provider::SPOT;
+use crate::autoscaling::Group;
+use crate::core::id::ClusterName;
+use crate::ecs::capacity_provider::{self, SPOT};
 use crate::ecs::cluster::Cluster;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::placement::{Constraint, PlacementRules};
 use crate::ecs::service::Service;
-use crate::ecs::task::{DesiredStatus, Task};
+use crate::ecs::task::Task;
 use crate::state::State;
 
 /// The platform version that a caller gets who names none.
@@ -40,15 +38,9 @@ const SANDBOX_CONSTRAINT: &str = "attribute:berth.isolation.sandbox exists";
 /// The storage of a task that asks for none. Source: ECS developer guide, "Fargate task ephemeral storage".
 const STORAGE_GIB: i32 = 20;
 
-/// Divides tasks between the providers of a strategy: first the base of one, then so that their numbers are as their weights.
-struct Division<'a> {
-    items: &'a [pb::CapacityProviderStrategyItem],
-    counts: Vec<i64>,
-}
-
 /// Whether the tasks of a service are such.
 pub fn is_of(spec: &pb::Service) -> bool {
-    spec.launch_type() == pb::LaunchType::Fargate || !spec.capacity_provider_strategy.is_empty()
+    capacity_provider::is_fargate(spec)
 }
 
 /// Whether a task is one.
@@ -61,30 +53,21 @@ pub fn rules() -> PlacementRules {
     PlacementRules { constraints: vec![Constraint::MemberOf(CONSTRAINT.to_owned())], ..Default::default() }
 }
 
-/// The rules of a service as they are now.
-pub(crate) fn placement_of<'a>(service: &'a Service, view: &State) -> Cow<'a, PlacementRules> {
-    let strategy = is_of(&service.spec).then_some(&*service.spec.capacity_provider_strategy);
-    placement(&service.placement, strategy, view.cluster(&service.key.cluster))
-}
-
 /// The rules of tasks in a cluster, which have a strategy if they are such, be it an empty one. What may be interrupted goes where
 /// nobody has done so, and the cluster may demand more isolation than they need.
 pub fn placement<'a>(
-    rules: &'a PlacementRules,
+    mut rules: Cow<'a, PlacementRules>,
     strategy: Option<&[pb::CapacityProviderStrategyItem]>,
     cluster: Option<&Cluster>,
 ) -> Cow<'a, PlacementRules> {
-    let Some(strategy) = strategy else { return Cow::Borrowed(rules) };
+    let Some(strategy) = strategy else { return rules };
     let is_spot = strategy.iter().any(|item| item.capacity_provider() == SPOT);
     let wants_sandbox = cluster.is_some_and(Cluster::demands_sandboxes);
     let more = [(is_spot, SPOT_CONSTRAINT), (wants_sandbox, SANDBOX_CONSTRAINT)];
-    let mut more = more.into_iter().filter(|(holds, _)| *holds).peekable();
-    if more.peek().is_none() {
-        return Cow::Borrowed(rules);
+    for (_, constraint) in more.into_iter().filter(|(holds, _)| *holds) {
+        rules.to_mut().constraints.push(Constraint::MemberOf(constraint.to_owned()));
     }
-    let mut rules = rules.clone();
-    rules.constraints.extend(more.map(|(_, constraint)| Constraint::MemberOf(constraint.to_owned())));
-    Cow::Owned(rules)
+    rules
 }
 
 /// The number of a platform version that may be `LATEST`.
@@ -114,7 +97,7 @@ pub fn hosts<'a>(
     is_fargate: bool,
 ) -> impl Iterator<Item = &'a Arc<ContainerInstance>> {
     let is_registered = |instance: &&Arc<ContainerInstance>| instance.status != InstanceStatus::Inactive;
-    let borrows = is_fargate && !view.instances_in(cluster).any(|instance| is_registered(&instance));
+    let borrows = is_fargate && borrows(view, cluster);
     let own = (!borrows).then(|| view.instances_in(cluster));
     let lent = borrows.then(|| view.instances());
     own.into_iter().flatten().chain(lent.into_iter().flatten()).filter(is_registered)
@@ -128,86 +111,24 @@ pub(crate) fn hosts_of<'a>(
     hosts(view, &service.key.cluster, is_of(&service.spec))
 }
 
-/// Gives new tasks of a deployment their providers, those that it has and that stay being counted.
-pub(crate) fn divide_service(
-    service: &Service,
-    view: &State,
-    leaving: &BTreeSet<TaskId>,
-    tasks: &mut [Task],
-) {
-    let strategy = &service.spec.capacity_provider_strategy;
-    if strategy.is_empty() {
-        return;
-    }
-    let deployment = tasks.first().and_then(Task::deployment);
-    let stays = |task: &&std::sync::Arc<Task>| {
-        task.deployment() == deployment
-            && task.desired == DesiredStatus::Running
-            && !task.is_stopped()
-            && !leaving.contains(&task.id)
-    };
-    divide(strategy, view.tasks_of(&service.key).filter(stays).map(AsRef::as_ref), tasks);
+/// Whether the Fargate tasks of a cluster run on the instances of other clusters: it has none, and no group backs it.
+pub fn borrows(view: &State, cluster: &ClusterName) -> bool {
+    !view.instances_in(cluster).any(|instance| instance.status != InstanceStatus::Inactive)
+        && own_group(view, cluster).is_none()
 }
 
-/// Gives new tasks their providers.
-pub(crate) fn divide<'a>(
-    strategy: &[pb::CapacityProviderStrategyItem],
-    present: impl Iterator<Item = &'a Task>,
-    tasks: &mut [Task],
-) {
-    let mut division = Division::new(strategy);
-    for task in present {
-        division.count(task.spec.as_ref().map_or("", |spec| spec.capacity_provider_name()));
-    }
-    // Tasks with the same provider share what they show.
-    let mut specs: BTreeMap<&str, Wire<pb::Task>> = BTreeMap::new();
-    for task in tasks {
-        let Some(provider) = division.next_provider() else { return };
-        let spec = specs.entry(provider).or_insert_with(|| {
-            let spec = task.spec.as_ref().map(Wire::to_owned_message).unwrap_or_default();
-            Wire::new(pb::Task { capacity_provider_name: Some(provider.to_owned()), ..spec })
-        });
-        task.spec = Some(spec.clone());
-    }
+/// The group that grows for the Fargate tasks of a cluster: its own, or any if it borrows. Of several, the first by name.
+pub fn backing_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
+    own_group(view, cluster).or_else(|| backing_groups(view).next().filter(|_| borrows(view, cluster)))
 }
 
-// === impl Division ===
-
-impl<'a> Division<'a> {
-    fn new(items: &'a [pb::CapacityProviderStrategyItem]) -> Self {
-        Self { items, counts: vec![0; items.len()] }
-    }
-
-    /// A task is there already.
-    fn count(&mut self, provider: &str) {
-        let at = self.items.iter().position(|item| item.capacity_provider() == provider);
-        if let Some(count) = at.and_then(|at| self.counts.get_mut(at)) {
-            *count += 1;
-        }
-    }
-
-    fn next_provider(&mut self) -> Option<&'a str> {
-        let places = || self.items.iter().zip(&self.counts).enumerate();
-        let below_base = places().find(|(_, (item, count))| **count < i64::from(item.base()));
-        let weighted = || {
-            let weighted = places().filter(|(_, (item, _))| item.weight() > 0);
-            weighted.min_by(|(_, one), (_, other)| by_share(*one, *other))
-        };
-        // One that stands alone needs no weight.
-        let at = below_base.or_else(weighted).or_else(|| places().next())?.0;
-        self.counts[at] += 1;
-        Some(self.items[at].capacity_provider())
-    }
+fn own_group<'a>(view: &'a State, cluster: &ClusterName) -> Option<&'a Group> {
+    let joins = |group: &Group| view.asg().status(&group.name).and_then(|status| status.cluster.as_ref());
+    backing_groups(view).find(|group| joins(group) == Some(cluster))
 }
 
-/// Whose number beyond its base is smaller, measured by its weight.
-fn by_share(
-    (one, ones): (&pb::CapacityProviderStrategyItem, &i64),
-    (other, others): (&pb::CapacityProviderStrategyItem, &i64),
-) -> Ordering {
-    let beyond = |item: &pb::CapacityProviderStrategyItem, count: i64| count - i64::from(item.base());
-    let (ones, others) = (beyond(one, *ones), beyond(other, *others));
-    (ones * i64::from(other.weight())).cmp(&(others * i64::from(one.weight())))
+fn backing_groups(view: &State) -> impl Iterator<Item = &Group> {
+    view.asg().groups().map(AsRef::as_ref).filter(|group| group.tuning.backs_fargate && !group.is_deleting)
 }
 
 #[cfg(test)]
@@ -241,44 +162,5 @@ mod tests {
         assert!(takes(&[(SHARED, None), ("berth.fargate", Some("true"))]));
         assert!(!takes(&[(SHARED, None), ("berth.fargate", Some("false"))]));
         assert!(!takes(&[]), "an agent of an earlier version");
-    }
-
-    fn item(provider: &str, base: i32, weight: i32) -> pb::CapacityProviderStrategyItem {
-        pb::CapacityProviderStrategyItem {
-            capacity_provider: Some(provider.to_owned()),
-            base: Some(base),
-            weight: Some(weight),
-        }
-    }
-
-    fn divided(items: &[pb::CapacityProviderStrategyItem], count: usize) -> String {
-        let mut division = Division::new(items);
-        let letter = |provider: &str| if provider.ends_with("SPOT") { 's' } else { 'f' };
-        (0..count).filter_map(|_| division.next_provider()).map(letter).collect()
-    }
-
-    #[test]
-    fn tasks_are_divided_by_base_and_weight() {
-        let rows = [
-            (vec![item("FARGATE", 2, 1), item("FARGATE_SPOT", 0, 3)], "fffsssfsss"),
-            (vec![item("FARGATE", 0, 1), item("FARGATE_SPOT", 0, 1)], "fsfsfsfsfs"),
-            (vec![item("FARGATE", 1, 0), item("FARGATE_SPOT", 0, 1)], "fsssssssss"),
-            (vec![item("FARGATE_SPOT", 0, 0)], "ssssssssss"),
-            (vec![], ""),
-        ];
-        for (items, expected) in rows {
-            assert_eq!(divided(&items, 10), expected);
-        }
-    }
-
-    #[test]
-    fn tasks_that_are_there_count() {
-        let items = [item("FARGATE", 1, 1), item("FARGATE_SPOT", 0, 1)];
-        let mut division = Division::new(&items);
-        for provider in ["FARGATE", "FARGATE", "FARGATE", "elsewhere"] {
-            division.count(provider);
-        }
-        let next: Vec<_> = (0..3).filter_map(|_| division.next_provider()).collect();
-        assert_eq!(next, ["FARGATE_SPOT", "FARGATE_SPOT", "FARGATE"]);
     }
 }

@@ -9,6 +9,7 @@ use super::cluster;
 use crate::core::error::ApiError;
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::time::Timestamp;
+use crate::ecs::capacity_provider::{Division, pool};
 use crate::ecs::placement::refusal::{Refusal, Refused};
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
@@ -18,6 +19,8 @@ use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Owner, Task, TaskStatus};
 use crate::ecs::task_definition::Facts;
 use crate::ecs::validate::task;
+use crate::ecs::view::capacity_provider::{Supply, rules_of, strategy_hint};
+use crate::ecs::view::launch::Launching;
 use crate::ecs::view::task_count::{self, Tally};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
@@ -83,7 +86,15 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
     };
     let gone = || ApiError::client("TaskDefinition not found.");
     let facts = &view.task_definition(&primary.task_definition).ok_or_else(gone)?.facts;
-    let answer = for_service(view, service, facts, &facts.requirements(), None);
+    let launching = Launching::of(view, service, primary.id);
+    let tasks =
+        view.tasks_of(&service.key).map(AsRef::as_ref).filter(|task| task.is_running() || task.is_pending());
+    let tasks: Vec<&Task> = tasks.filter(|task| task.deployment() == Some(primary.id)).collect();
+    let queued: Vec<&Task> = tasks.iter().copied().filter(|task| task.is_queued()).collect();
+    let next = || pool(Division::new(launching.strategy, tasks.iter().copied()).add());
+    let pool = queued.first().map_or_else(next, |task| task.pool());
+    let rules = (launching.is_fargate, &*launching.rules(pool));
+    let answer = for_service(view, service, rules, (facts, &facts.requirements()), None);
     let Tally { running, pending, lost } = task_count::of_service(view, service).into_values().sum();
     let mut summary =
         format!("{running} of {} tasks are running and {pending} are pending. ", service.desired_count);
@@ -91,8 +102,16 @@ fn of_service(view: &State, service: &Service) -> Result<Explanation, ApiError> 
         summary.push_str(&format!("{lost} are on lost instances. "));
     }
     summary.push_str(&match (&service.refused, service.is_daemon(), answer.chosen) {
+        _ if !queued.is_empty() => {
+            let (count, supply) =
+                (queued.len(), queued.first().map(|task| supply(view, task)).unwrap_or_default());
+            format!("{count} of them are waiting for an instance: {}.{supply}", answer.text())
+        }
         (Some(refused), _, _) => {
-            format!("{} could not be placed: {}.", refused.unplaced, Refused::text(&refused.groups))
+            let why = if refused.groups.is_empty() { answer.text() } else { Refused::text(&refused.groups) };
+            let hint = strategy_hint(view, &service.key.cluster);
+            let hint = hint.filter(|_| pool.is_none() && !launching.is_fargate && !service.is_daemon());
+            format!("{} could not be placed: {why}.{}", refused.unplaced, spaced(hint))
         }
         (None, true, _) => "It runs one task on every instance that matches.".to_owned(),
         (None, false, Some(instance)) => {
@@ -119,7 +138,8 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
     let service = task.service().and_then(|key| view.service(&key));
     let answer = match (&task.owner, service) {
         (Owner::Service { .. }, Some(service)) => {
-            for_service(view, service, facts, &task.needs, Some(task.id))
+            let rules = (fargate::is_one(task), &*rules_of(task, view));
+            for_service(view, service, rules, (facts, &task.needs), Some(task.id))
         }
         _ => {
             let none = PlacementRules::default();
@@ -137,28 +157,29 @@ fn of_task(view: &State, task: &Task, now: Timestamp) -> Result<Explanation, Api
         }
     };
     let position = queue::position(view, task, now);
-    let summary = match position {
-        Some(position) => waiting(task, position, &answer, now),
-        None => format!("{} {}", whereabouts(view, task), answer.another()),
+    let summary = if task.is_queued() {
+        waiting(view, task, position, &answer, now)
+    } else {
+        format!("{} {}", whereabouts(view, task), answer.another())
     };
     Ok(Explanation { decision, position, ..answer.explanation(&task.cluster, summary, None) })
 }
 
 /// Where in the queue a task is, and what it waits for.
-fn waiting(task: &Task, position: Position, answer: &Answer, now: Timestamp) -> String {
+fn waiting(view: &State, task: &Task, position: Option<Position>, answer: &Answer, now: Timestamp) -> String {
     let queueing = task.scheduling.queue;
     let priority = queueing.map_or(0, |queueing| queueing.priority);
-    let (before, waiting) = (position.before, position.waiting);
-    let mut text = format!(
-        "The task is {} and is waiting for capacity: {before} of {waiting} tasks in the queue are ahead of \
-         it, and its priority is {priority}. ",
-        task.observed.last_status.as_str()
-    );
+    let place = position.map(|Position { before, waiting, .. }| {
+        format!(": {before} of {waiting} tasks in the queue are ahead of it, and its priority is {priority}")
+    });
+    let status = task.observed.last_status.as_str();
+    let mut text = format!("The task is {status} and is waiting for capacity{}. ", place.unwrap_or_default());
     text.push_str(&match answer.chosen {
         Some(instance) => format!("It fits on {instance}."),
         None => format!("No instance can run it now: {}.", answer.text()),
     });
-    if position.kept > 0 {
+    text.push_str(&supply(view, task));
+    if let Some(position) = position.filter(|position| position.kept > 0) {
         text.push_str(&format!(
             " Other tasks have overtaken it: {} instances are reserved for it.",
             position.kept
@@ -168,6 +189,21 @@ fn waiting(task: &Task, position: Position, answer: &Answer, now: Timestamp) -> 
         text.push_str(&format!(" It times out in {} s.", deadline.since(now).as_secs()));
     }
     text
+}
+
+/// What adds instances for a queued task, in sentences with a leading space.
+fn supply(view: &State, task: &Task) -> String {
+    match Supply::of_task(view, task) {
+        Some(supply) => {
+            format!(" New instances come from the {}.{}", supply.name(), supply.obstacle(view, &task.cluster))
+        }
+        None if task.pool().is_some() || fargate::is_one(task) => String::new(),
+        None => spaced(strategy_hint(view, &task.cluster)),
+    }
+}
+
+fn spaced(sentence: Option<String>) -> String {
+    sentence.map(|sentence| format!(" {sentence}")).unwrap_or_default()
 }
 
 /// Where a task is, why there, and what it waits for.
@@ -229,17 +265,16 @@ struct Answer {
 fn for_service(
     view: &State,
     service: &Service,
-    facts: &Facts,
-    needs: &Requirements,
+    (is_fargate, rules): (bool, &PlacementRules),
+    (facts, needs): (&Facts, &Requirements),
     leaving: Option<TaskId>,
 ) -> Answer {
     let leaving: BTreeSet<TaskId> = leaving.into_iter().collect();
-    let rules = fargate::placement_of(service, view);
     let request = Request {
         view,
         cluster: &service.key.cluster,
-        is_fargate: fargate::is_of(&service.spec),
-        rules: &rules,
+        is_fargate,
+        rules,
         facts,
         counted: Counted::Service { key: &service.key, leaving: &leaving },
         zone: None,
@@ -260,7 +295,7 @@ impl Answer {
     fn text(&self) -> String {
         let groups = self.answers.groups();
         if groups.is_empty() {
-            "the cluster has no container instances".to_owned()
+            format!("the {} has no container instances", self.answers.scope())
         } else {
             Refused::text(&groups)
         }

@@ -65,18 +65,7 @@ fn definitions(operations: &mut Operations) {
     declare!(operations, RegisterTaskDefinitionRequest, |request, needs| {
         create(resources::any_revision(request.family(), needs.view), &request.tags, needs);
         needs.keys("ecs:compute-compatibility", request.requires_compatibilities().map(|it| it.aws_name()));
-        needs.run(Workload::of(&pb::TaskDefinition {
-            task_role_arn: request.task_role_arn.clone(),
-            execution_role_arn: request.execution_role_arn.clone(),
-            network_mode: request.network_mode,
-            pid_mode: request.pid_mode,
-            ipc_mode: request.ipc_mode,
-            container_definitions: request.container_definitions.clone(),
-            volumes: request.volumes.clone(),
-            cpu: request.cpu.clone(),
-            memory: request.memory.clone(),
-            ..pb::TaskDefinition::default()
-        }));
+        register(request, needs);
     });
     // On AWS these two have no resource. With one, a policy can keep a team to its own families; `*` still matches.
     declare!(
@@ -90,6 +79,22 @@ fn definitions(operations: &mut Operations) {
         let view = needs.view;
         needs.on_each(&request.task_definitions, |one| resources::definition(one, view));
     });
+}
+
+/// What a request needs for the workload that it registers.
+pub(super) fn register(request: &pb::RegisterTaskDefinitionRequest, needs: &mut Needs<'_>) {
+    needs.run(Workload::of(&pb::TaskDefinition {
+        task_role_arn: request.task_role_arn.clone(),
+        execution_role_arn: request.execution_role_arn.clone(),
+        network_mode: request.network_mode,
+        pid_mode: request.pid_mode,
+        ipc_mode: request.ipc_mode,
+        container_definitions: request.container_definitions.clone(),
+        volumes: request.volumes.clone(),
+        cpu: request.cpu.clone(),
+        memory: request.memory.clone(),
+        ..pb::TaskDefinition::default()
+    }));
 }
 
 fn run(

@@ -1,26 +1,45 @@
 //! Capacity providers as messages.
 
 use berth_model::ecs::capacity_provider::CapacityProvider;
+use berth_model::ecs::view::capacity_provider::{group_of, settings};
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use pb::CapacityProviderUpdateStatus;
 
 use super::Tags;
 
-/// One that somebody made.
+/// A provider that a user created.
 pub(crate) fn made(provider: &CapacityProvider, view: &State, tags: Tags) -> pb::CapacityProvider {
     let spec = provider.spec.to_owned_message();
+    let kind = match provider.is_managed_instances() {
+        true => pb::CapacityProviderType::ManagedInstances,
+        false => pb::CapacityProviderType::Ec2Autoscaling,
+    };
     pb::CapacityProvider {
         tags: tags.filter(spec.tags.clone()),
-        r#type: Some(pb::CapacityProviderType::Ec2Autoscaling.into()),
+        cluster: provider.cluster.as_ref().map(ToString::to_string),
+        r#type: Some(kind.into()),
         ..named(&provider.name, view, spec)
     }
 }
 
-/// The same after it was changed.
-pub(crate) fn updated(provider: &CapacityProvider, view: &State) -> pb::CapacityProvider {
-    let update_status = Some(CapacityProviderUpdateStatus::UpdateComplete.into());
-    pb::CapacityProvider { update_status, ..made(provider, view, Tags::Shown) }
+/// What a provider manages in its Auto Scaling group, as attachments of its cluster.
+pub(super) fn attachments(provider: &CapacityProvider, view: &State) -> Vec<pb::Attachment> {
+    let Some(group) = group_of(view, provider).filter(|_| !provider.is_managed_instances()) else {
+        return Vec::new();
+    };
+    let settings = settings(provider);
+    let attachment = |kind: &str| pb::Attachment {
+        id: Some(format!("{}-{kind}", group.id)),
+        r#type: Some(kind.to_owned()),
+        status: Some("CREATED".to_owned()),
+        details: vec![pb::KeyValuePair {
+            name: Some("capacityProviderName".to_owned()),
+            value: Some(provider.name.clone()),
+        }],
+    };
+    let kinds = [(settings.is_scaling, "as_policy"), (settings.drains, "managed_draining")];
+    kinds.into_iter().filter(|(is_on, _)| *is_on).map(|(_, kind)| attachment(kind)).collect()
 }
 
 /// One that is gone, as it was.

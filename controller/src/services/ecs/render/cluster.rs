@@ -3,12 +3,14 @@
 use berth_model::ecs::cluster::Cluster;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::service::ServiceStatus;
+use berth_model::ecs::view::capacity_provider::available_in;
 use berth_model::ecs::view::fargate;
 use berth_model::ecs::view::task_count::{self, Tally};
 use berth_model::state::State;
 use berth_proto::ecs::v1 as pb;
 use pb::ClusterField;
 
+use super::capacity_provider::attachments;
 use super::count;
 
 /// Which members are shown beyond those that always are.
@@ -48,6 +50,12 @@ pub(crate) fn cluster(cluster: &Cluster, view: &State, include: Include) -> pb::
     message.running_tasks_count = Some(count(counts.ec2.tasks.running + counts.fargate.tasks.running));
     message.pending_tasks_count = Some(count(counts.ec2.tasks.pending + counts.fargate.tasks.pending));
     message.active_services_count = Some(count(counts.ec2.active_services + counts.fargate.active_services));
+    message.capacity_providers = available_in(view, cluster);
+    let providers = message.capacity_providers.iter().filter_map(|name| view.capacity_provider(name));
+    message.attachments = providers.flat_map(|provider| attachments(provider, view)).collect();
+    if !message.attachments.is_empty() {
+        message.attachments_status = Some("UPDATE_COMPLETE".to_owned());
+    }
     include.cut(&mut message);
     if include.statistics {
         message.statistics = counts.statistics();
@@ -100,7 +108,7 @@ impl Counts {
         let (fargate, ec2) = task_count::of_cluster(view, &cluster.name);
         let mut counts = Self { instances: registered.count(), ..Self::default() };
         (counts.fargate.tasks, counts.ec2.tasks) = (fargate, ec2);
-        for service in view.services_in(&cluster.name) {
+        for service in view.services_in(&cluster.name).filter(|it| it.key.name.daemon().is_none()) {
             let of_type = if fargate::is_of(&service.spec) { &mut counts.fargate } else { &mut counts.ec2 };
             of_type.active_services += usize::from(service.status == ServiceStatus::Active);
             of_type.draining_services += usize::from(service.status == ServiceStatus::Draining);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use berth_model::core::time::Timestamp;
+use berth_model::ecs::capacity_provider::ATTRIBUTE;
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::instance_health::{Impairment, ProxyFault};
 use berth_model::ecs::plan::gpu;
@@ -36,6 +37,7 @@ pub(crate) fn instance(
         agent_connected: Some(instance.has_agent()),
         running_tasks_count: Some(count(instance.running_count)),
         pending_tasks_count: Some(count(instance.pending_count)),
+        capacity_provider_name: instance.attribute(ATTRIBUTE).map(str::to_owned),
         attributes: attributes(instance),
         registered_at: Some(instance.registered_at.to_message()),
         health_status: include.health.then(|| health(instance)),

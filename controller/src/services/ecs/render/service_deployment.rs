@@ -124,6 +124,7 @@ pub(crate) fn revision(
         service_arn: Some(scope.service(key)),
         cluster_arn: Some(scope.cluster(&key.cluster)),
         task_definition: Some(scope.task_definition(&revision.task_definition)),
+        capacity_provider_strategy: spec.capacity_provider_strategy,
         launch_type: spec.launch_type,
         platform_version: spec.platform_version,
         platform_family: spec.platform_family,

@@ -16,6 +16,8 @@ use crate::volume::obstacle::Obstacle;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
     refused: Vec<Refusal>,
+    /// The capacity provider whose instances these are, unless they are all of the cluster.
+    provider: Option<String>,
 }
 
 /// A member of `failures` in the answer to RunTask and StartTask.
@@ -46,7 +48,30 @@ pub(super) struct Distance {
 impl Refusals {
     /// From the refusals of all instances that are not deregistered.
     pub(crate) fn new(refused: Vec<Refusal>) -> Self {
-        Self { refused }
+        Self { refused, provider: None }
+    }
+
+    /// The same, when only the instances of this capacity provider were considered.
+    pub(super) fn among(self, provider: Option<&str>) -> Self {
+        Self { provider: provider.map(str::to_owned), ..self }
+    }
+
+    /// `cluster`, or `capacity provider NAME`.
+    pub fn scope(&self) -> String {
+        self.provider
+            .as_ref()
+            .map_or_else(|| "cluster".to_owned(), |name| format!("capacity provider {name}"))
+    }
+
+    /// A sentence about the instance that came closest, or that there is none.
+    pub(crate) fn cause(&self) -> String {
+        match self.closest() {
+            None => format!("No Container Instances were found in your {}.", self.scope()),
+            Some(closest) => {
+                let instance = closest.instance;
+                format!("The closest matching (container-instance {instance}) {}.", closest.event_text())
+            }
+        }
     }
 
     /// Each instance and what was in the way on it, by id.
@@ -65,13 +90,7 @@ impl Refusals {
         if let Some(reason) = closest.find(|reason| matches!(reason, Reason::Volume(..))) {
             return format!("(service {service}) is waiting for a volume: {}.", reason.detail());
         }
-        let why = match self.closest() {
-            None => "Reason: No Container Instances were found in your cluster.".to_owned(),
-            Some(closest) => {
-                let instance = closest.instance;
-                format!("The closest matching (container-instance {instance}) {}.", closest.event_text())
-            }
-        };
+        let why = if self.refused.is_empty() { format!("Reason: {}", self.cause()) } else { self.cause() };
         format!(
             "(service {service}) {EVENT} {why} For more information, see the Troubleshooting section of the Amazon ECS \
              Developer Guide."
@@ -81,7 +100,7 @@ impl Refusals {
     /// Why a task stops whose time in the queue is over.
     pub fn timeout(&self) -> String {
         let why = match self.closest() {
-            None => "No Container Instances were found in your cluster.".to_owned(),
+            None => self.cause(),
             Some(closest) if closest.reasons.is_empty() => {
                 format!(
                     "The container-instance {} is reserved for a task ahead of it in the queue.",
@@ -101,7 +120,7 @@ impl Refusals {
         let active = self.refused.iter().filter(|refusal| refusal.is_active());
         let failures: Vec<Failure> = active.map(Refusal::failure).collect();
         if failures.is_empty() {
-            let detail = "No ACTIVE container instances were found in the cluster.".to_owned();
+            let detail = format!("No ACTIVE container instances were found in the {}.", self.scope());
             return vec![Failure { instance: None, reason: "NO ACTIVE INSTANCES".to_owned(), detail }];
         }
         failures
@@ -131,7 +150,7 @@ impl Refusals {
     /// One line that counts instances by what was in the way on them.
     pub fn summary(&self) -> String {
         let Some(closest) = self.closest() else {
-            return "the cluster has no container instances".to_owned();
+            return format!("the {} has no container instances", self.scope());
         };
         let groups = Refused::text(&self.groups());
         format!("cannot be placed: {groups}; closest {}: {}", closest.instance, closest.detail())

@@ -2,9 +2,10 @@
 //!
 //! Where a daemon belongs and has no task that should run, what it needs counts as held: nobody else takes it while the
 //! old task stops or before the first one is there. On an instance on which it never had a task and could start one now,
-//! tasks of other services wait for it; that takes one round of its planner.
+//! tasks of other services wait for it; that takes one round of its planner. Where a critical managed daemon is not
+//! running, all tasks except those of daemons wait for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Candidate, Counted, Request};
 use crate::core::id::{ClusterName, InstanceId, ServiceKey};
@@ -30,6 +31,30 @@ pub(super) fn set_aside<'a>(request: &Request<'a>, candidates: &mut [Candidate<'
         }
         let others_wait = own.is_some_and(|key| !is_daemon(request.view, key));
         claim(request.view, daemon, others_wait, candidates);
+        if others_wait || own.is_none() {
+            await_critical(request.view, daemon, candidates);
+        }
+    }
+}
+
+/// Closes the hosts on which a critical managed daemon should run and does not.
+fn await_critical<'a>(view: &'a State, daemon: &'a Service, candidates: &mut [Candidate<'a>]) {
+    let settings = daemon.primary().and_then(|primary| view.daemons().settings(&daemon.key, primary.id));
+    if !settings.is_some_and(|settings| settings.is_critical) {
+        return;
+    }
+    let Some(definition) = view.task_definition(&daemon.task_definition) else { return };
+    let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
+    let running = view.tasks_of(&daemon.key).filter(|task| task.is_running());
+    let covered: BTreeSet<InstanceId> = running.map(|task| task.instance).collect();
+    for candidate in candidates {
+        let instance = candidate.instance;
+        if instance.cluster == daemon.key.cluster
+            && !covered.contains(&instance.id)
+            && conditions.match_instance(view, instance)
+        {
+            candidate.awaits.get_or_insert(&daemon.key.name);
+        }
     }
 }
 
@@ -50,6 +75,8 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
     let Some(definition) = view.task_definition(&primary.task_definition) else { return };
     let needs = definition.facts.requirements();
     let conditions = Conditions::new(&definition.facts, &daemon.placement.constraints);
+    // A deployment that was given up starts no tasks, so waiting for it would never end.
+    let is_coming = !primary.trouble.halted;
     let mut on: BTreeMap<InstanceId, Here> = BTreeMap::new();
     for task in view.tasks_of(&daemon.key) {
         let here = on.entry(task.instance).or_default();
@@ -69,7 +96,11 @@ fn claim<'a>(view: &'a State, daemon: &'a Service, others_wait: bool, candidates
         {
             continue;
         }
-        if others_wait && here.is_none() && fits(&needs, &instance.capacity, &instance.held).is_ok() {
+        if others_wait
+            && is_coming
+            && here.is_none()
+            && fits(&needs, &instance.capacity, &instance.held).is_ok()
+        {
             candidate.awaits.get_or_insert(&daemon.key.name);
         }
         let mut claimed = needs.clone();

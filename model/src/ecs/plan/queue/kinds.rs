@@ -7,6 +7,7 @@ use crate::ecs::placement::{Decision, PlacementRules};
 use crate::ecs::plan::placement::{Counted, Placer, Request};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{Owner, Task};
+use crate::ecs::view::capacity_provider::Supply;
 use crate::ecs::view::fargate;
 use crate::state::State;
 
@@ -86,7 +87,9 @@ impl<'a> Kinds<'a> {
 
     /// Why such a task stops when its time is over.
     pub(super) fn timeout(&mut self, task: &'a Task) -> Option<String> {
-        self.kind(task).map(|kind| kind.placer.answers(kind.needs).timeout())
+        let supply = Supply::of_task(self.view, task);
+        let obstacle = supply.map(|supply| supply.obstacle(self.view, self.cluster)).unwrap_or_default();
+        self.kind(task).map(|kind| format!("{}{obstacle}", kind.placer.answers(kind.needs).timeout()))
     }
 
     /// Nothing when its task definition is gone.

@@ -41,7 +41,7 @@ impl<'a> Line<'a> {
         let mut line =
             Self { waiting: BTreeMap::new(), shares: BTreeMap::new(), total: total(view, cluster) };
         let mut parties = BTreeSet::new();
-        for task in view.queued_in(cluster) {
+        for task in view.queued_in(cluster).filter(|task| task.deployment().is_none()) {
             parties.insert(party(task));
             let class = (Reverse(priority(task)), Reverse(claimed_at(task).is_some()));
             let of_class = line.waiting.entry(class).or_default();

@@ -8,6 +8,7 @@ use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
 use crate::ecs::view::fargate;
+use crate::ecs::view::launch::is_in_pool;
 
 /// The fewest tasks that a place must have more than another for a task to move: with one it would only trade places.
 const WORTH: u64 = 2;
@@ -35,8 +36,13 @@ enum Place<'a> {
 // === impl Spread ===
 
 impl<'a> Spread<'a> {
-    /// Counts tasks. Places without any count as well, if an instance there takes tasks.
-    pub(super) fn take(view: &'a State, service: &'a Service, tasks: &[&'a Task]) -> Self {
+    /// Counts tasks. Places without any count as well, if an instance of the provider `pool` there takes tasks.
+    pub(super) fn take(
+        view: &'a State,
+        service: &'a Service,
+        pool: Option<&str>,
+        tasks: &[&'a Task],
+    ) -> Self {
         let fields = in_force(&service.placement.strategy).iter().map_while(|strategy| match strategy {
             Strategy::Spread(field) => Some(field),
             Strategy::Binpack(_) | Strategy::Random => None,
@@ -44,7 +50,7 @@ impl<'a> Spread<'a> {
         let mut levels: Vec<Level<'a>> =
             fields.map(|field| Level { field, counts: BTreeMap::new() }).collect();
         let instances = fargate::hosts_of(view, service).filter(|instance| instance.takes_tasks());
-        for instance in instances {
+        for instance in instances.filter(|instance| is_in_pool(instance, pool)) {
             levels.iter_mut().for_each(|level| level.add(instance, 0));
         }
         for instance in tasks.iter().filter_map(|task| view.instance(task.instance)) {

@@ -19,7 +19,7 @@ use crate::state::{Ended, State};
 /// The tasks of a service.
 #[derive(Default)]
 pub(super) struct Census<'a> {
-    /// Wanted, and on instances that answer.
+    /// Wanted, and on connected instances or waiting for one.
     pub(super) present: Vec<Present<'a>>,
     /// Wanted by a deployment that is over, wherever they are.
     pub(super) orphans: Vec<TaskId>,
@@ -113,6 +113,12 @@ impl<'a> Census<'a> {
             self.orphans.push(task.id);
             return;
         }
+        if task.is_queued() {
+            let part = if deployment == primary.id { Part::Current } else { Part::Old };
+            let fitness = Fitness::Pending;
+            self.present.push(Present { task, part, fitness, is_on_draining: false, is_settling: false });
+            return;
+        }
         // On a lost instance: absent, and nothing is known that could be acted on.
         let Some(instance) = instance else { return };
         let facts = definitions.get(&task.definition).map(|definition| &definition.facts);
@@ -189,6 +195,16 @@ impl<'a> Census<'a> {
     /// Whether nothing is on its way: whatever does not happen now does not happen by waiting.
     pub(super) fn is_at_rest(&self) -> bool {
         self.leaving == 0 && self.present.iter().all(|present| present.fitness == Fitness::Healthy)
+    }
+
+    /// The tasks that stay.
+    pub(super) fn current(&self) -> impl Iterator<Item = &'a Task> {
+        self.present.iter().filter(|present| present.part == Part::Current).map(|present| present.task)
+    }
+
+    /// The tasks that wait for an instance.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Task> {
+        self.present.iter().map(|present| present.task).filter(|task| task.is_queued())
     }
 
     /// Tasks that spread does not count when it places their successors.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::core::id::DeploymentId;
 use crate::core::time::Timestamp;
+use crate::ecs::capacity_provider::WAIT;
 use crate::ecs::plan::placement::gist;
 use crate::ecs::service::rollout::TaskFailure;
 use crate::ecs::service::shifting::ALL;
@@ -30,6 +31,16 @@ pub(super) fn stuck(service: &Service) -> String {
 
 pub(super) fn crash_loop(service: &Service) -> String {
     format!("(service {}) is unable to consistently start tasks successfully.", service.key.name)
+}
+
+/// What tasks in PROVISIONING wait for. `why` is one or more sentences.
+pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
+    format!("(service {}) is waiting for capacity from the {supply}. {why}", service.key.name)
+}
+
+pub(super) fn timed_out(service: &Service) -> String {
+    let (name, minutes) = (&service.key.name, WAIT.as_secs() / 60);
+    format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity.")
 }
 
 /// Why the circuit breaker gives a deployment up. Source: ECS, `rolloutStateReason`.

@@ -1,17 +1,16 @@
 //! Services whose tasks must not overlap with their replacements: writers of persistent volumes, and `atMostOne`.
 //!
 //! Their deployment percentages do not apply. Old tasks stop first, and nothing starts until they are observed to have
-//! stopped or their host's lease has expired.
+//! stopped or their host's lease has expired. A replacement that needs a new instance waits for it while the old task runs.
 
 use super::census::{Census, Part, Present};
-use super::start::Placed;
+use super::place::Shortfall;
 use super::{Round, events, push_stops};
 use crate::ecs::lease;
 use crate::ecs::placement::refusal::Reason;
 use crate::ecs::resource::fits;
 use crate::ecs::task::{DesiredStatus, Task};
-use crate::ecs::task_definition::Facts;
-use crate::ecs::view::fargate;
+use crate::ecs::task_definition::TaskDefinition;
 use crate::volume;
 use crate::volume::obstacle::Obstacle;
 
@@ -32,7 +31,7 @@ impl<'a> Round<'a, '_> {
         }
         let mut is_waiting = false;
         let leaving = census.not_staying();
-        for task in view.tasks_of(&service.key).filter(|task| !task.is_stopped()) {
+        for task in view.tasks_of(&service.key).filter(|task| task.is_placed() && !task.is_stopped()) {
             is_waiting |= if view.is_reachable(task) {
                 task.desired == DesiredStatus::Stopped
                     || task.deployment() != Some(self.primary.id)
@@ -42,7 +41,7 @@ impl<'a> Round<'a, '_> {
             };
         }
         if is_waiting {
-            self.stop_predecessors(census, &definition.facts, texts);
+            self.stop_predecessors(census, definition, texts);
         }
         is_waiting
     }
@@ -77,14 +76,19 @@ impl<'a> Round<'a, '_> {
         true
     }
 
-    fn stop_predecessors(&mut self, census: &Census<'a>, facts: &Facts, texts: &mut Vec<String>) {
+    fn stop_predecessors(
+        &mut self,
+        census: &Census<'a>,
+        definition: &TaskDefinition,
+        texts: &mut Vec<String>,
+    ) {
         let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
         let is_outgoing =
             |present: &&Present<'_>| present.part != Part::Current && !self.is_protected(present);
         let mut outgoing: Vec<&Present<'_>> = census.present.iter().filter(is_outgoing).collect();
-        let surplus = census.present.len().saturating_sub(desired);
+        let surplus = (census.present.len() - census.waiting().count()).saturating_sub(desired);
         // A running task is better than none, so it stays while its replacement has nowhere to go.
-        if outgoing.len() > surplus && !self.can_replace(census, facts, texts) {
+        if outgoing.len() > surplus && !self.can_replace(census, definition, texts) {
             outgoing.truncate(surplus);
         }
         let (mut replaced, mut unhealthy) = (census.orphans.clone(), Vec::new());
@@ -97,10 +101,18 @@ impl<'a> Round<'a, '_> {
     }
 
     /// Whether some instance can take a new task once the old ones have exited. Records the reason if none can.
-    fn can_replace(&mut self, census: &Census<'a>, facts: &Facts, texts: &mut Vec<String>) -> bool {
+    fn can_replace(
+        &mut self,
+        census: &Census<'a>,
+        definition: &TaskDefinition,
+        texts: &mut Vec<String>,
+    ) -> bool {
+        let (facts, launching) = (&definition.facts, self.launching());
         let (view, needs, leaving) = (self.view, facts.requirements(), census.not_staying());
-        let rules = fargate::placement_of(self.service, view);
-        let refusals = self.placer(&rules, facts, &leaving).answers(&needs);
+        let count = u32::from(census.waiting().next().is_none());
+        let Some((pool, demand)) = self.demands(census, definition, count).pop_first() else { return false };
+        let rules = launching.rules(pool);
+        let refusals = self.placer(&launching, &rules, facts, &leaving).answers(&needs);
         let is_possible = refusals.iter().any(|refusal| {
             let is_temporary = |reason: &Reason| {
                 matches!(
@@ -122,9 +134,10 @@ impl<'a> Round<'a, '_> {
             })
         });
         if !is_possible {
-            let placed =
-                Placed { tasks: Vec::new(), unplaced: self.service.desired_count, refusals: Some(refusals) };
-            self.record_refusals(&placed, texts);
+            let mut shortfall = Shortfall::default();
+            self.leave_unplaced((pool, demand), refusals, facts, &mut shortfall, texts);
+            shortfall.unplaced = self.service.desired_count;
+            self.record_shortfall(&mut shortfall);
         }
         is_possible
     }

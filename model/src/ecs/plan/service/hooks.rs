@@ -8,14 +8,18 @@ use super::start::Template;
 use super::{PLACEMENT_RETRY, Round, advance};
 use crate::command::Command;
 use crate::core::id::TaskId;
+use crate::ecs::capacity_provider::{self, Division};
 use crate::ecs::command::{AdvanceService, RolloutStep, StartTasks, StopTasks};
+use crate::ecs::limits::QUEUED_TASKS;
+use crate::ecs::placement::PlacementRules;
 use crate::ecs::plan::placement::{Counted, Placer, Request};
 use crate::ecs::service::rollout::{HookRun, HookStatus, ServiceDeployment, Stage};
 use crate::ecs::service::settings::{Hook, HookAction, HookTarget};
 use crate::ecs::service::{Deployment, Service};
-use crate::ecs::task::{DesiredStatus, Owner, StopCode, Task};
+use crate::ecs::task::{DesiredStatus, Owner, Queueing, StopCode, Task};
 use crate::ecs::task_definition::TaskDefinition;
-use crate::ecs::view::fargate;
+use crate::ecs::view::capacity_provider::Supply;
+use crate::ecs::view::launch::{self, Launching};
 use crate::state::State;
 
 /// Whether a deployment may leave a stage.
@@ -153,32 +157,43 @@ impl Round<'_, '_> {
         let Some(definition) = self.view.task_definition(key).cloned() else {
             return Gate::Failed(format!("The task definition {key} of a lifecycle hook no longer exists."));
         };
-        let group = group(self.service);
+        let (view, cluster, group) = (self.view, &self.service.key.cluster, group(self.service));
+        let launching = Launching::of(view, self.service, self.target.id);
+        let pool = capacity_provider::pool(Division::new(launching.strategy, []).add());
+        let rules = launching.rules(pool);
         let mut placer = Placer::new(&Request {
-            view: self.view,
-            cluster: &self.service.key.cluster,
-            is_fargate: fargate::is_of(&self.service.spec),
-            rules: &self.service.placement,
+            view,
+            cluster,
+            is_fargate: launching.is_fargate,
+            rules: &rules,
             facts: &definition.facts,
             counted: Counted::Group(&group),
             zone: None,
             seed: self.ids.short(),
         });
+        let mut task = Task { id, ..self.hook_task(hook, &definition, self.target, &group) };
+        launch::assign(view, &mut task, pool);
         match placer.decide(&definition.facts.requirements()) {
             Ok((instance, decision)) => {
-                let mut task = self.hook_task(hook, &definition, self.target, &group);
-                (task.id, task.instance) = (id, instance);
-                task.scheduling.decision = Some(Arc::new(decision));
-                let tasks = vec![task];
-                self.plan.commands.push(Command::StartTasks(StartTasks { service: None, tasks }));
-                Gate::Moves
+                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+            }
+            // The hook's timeout ends the wait.
+            Err(_)
+                if Supply::of(view, cluster, launching.is_fargate, pool).is_some()
+                    && view.queued_in(cluster).count() < QUEUED_TASKS =>
+            {
+                task.scheduling.queue =
+                    Some(Queueing { deadline: None, ..capacity_provider::queueing(self.now) });
             }
             Err(refusals) => {
                 self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
                 self.plan.notes.push(format!("the task of a hook cannot be placed: {}", refusals.summary()));
-                Gate::Closed
+                return Gate::Closed;
             }
         }
+        task.scheduling.rules = (*rules != PlacementRules::default()).then(|| Arc::new((*rules).clone()));
+        self.plan.commands.push(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
+        Gate::Moves
     }
 
     fn hook_task(&self, hook: &Hook, definition: &TaskDefinition, target: &Deployment, group: &str) -> Task {

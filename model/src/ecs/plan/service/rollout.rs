@@ -18,7 +18,9 @@ use crate::ecs::service::rollout::{
 use crate::ecs::service::{Deployment, Rollout, STABLE_RUN, Service};
 use crate::ecs::task::StopCode;
 use crate::ecs::task_definition::Facts;
+use crate::ecs::view::capacity_provider::Supply;
 use crate::ecs::view::fargate;
+use crate::ecs::view::launch::{Launching, is_in_pool};
 use std::time::Duration;
 
 /// How long a deployment of tasks that fit nowhere waits for instances before it is said to have failed.
@@ -286,8 +288,15 @@ impl Round<'_, '_> {
 
     fn is_too_large(&self, facts: &Facts) -> bool {
         let needs = facts.requirements();
-        let instances = fargate::hosts_of(self.view, self.service);
-        let mut instances = instances.filter(|instance| instance.takes_tasks()).peekable();
+        let (view, cluster) = (self.view, &self.service.key.cluster);
+        let launching = Launching::of(view, self.service, self.target.id);
+        let (pools, is_fargate) = (launching.pools(), launching.is_fargate);
+        // A larger instance may come.
+        if pools.iter().any(|pool| Supply::of(view, cluster, is_fargate, *pool).is_some()) {
+            return false;
+        }
+        let instances = fargate::hosts(view, cluster, is_fargate).filter(|instance| instance.takes_tasks());
+        let mut instances = instances.filter(|it| pools.iter().any(|pool| is_in_pool(it, *pool))).peekable();
         let could = |instance: &std::sync::Arc<crate::ecs::container_instance::ContainerInstance>| {
             facts.required_attributes.iter().all(|name| instance.has_attribute(name))
                 && fits(&needs, &instance.capacity, &Requirements::default()).is_ok()

@@ -21,6 +21,7 @@ use crate::ecs::service::settings::DeploymentSettings;
 use crate::ecs::service::shifting::{ALL, Shifting};
 use crate::ecs::service::{Deployment, DeploymentBounds, DeploymentStatus, Service};
 use crate::ecs::task::Task;
+use crate::ecs::view::launch;
 use crate::elbv2::view::weight::{self, Weights};
 use crate::state::State;
 
@@ -48,6 +49,7 @@ fn keep(
     let primary = Deployment { status: DeploymentStatus::Primary, ..deployment.clone() };
     let spec = service.records.revisions.get(&deployment.id).map(|revision| revision.spec.clone());
     let alone = Service {
+        placement: launch::reverted_rules(service, service.launch_spec(deployment.id)).into_owned(),
         task_definition: primary.task_definition.clone(),
         bounds: DeploymentBounds::default(),
         spec: spec.unwrap_or_else(|| service.spec.clone()),

@@ -10,7 +10,7 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ec2::network::Membership;
 use crate::ecs::placement::Decision;
-use crate::ecs::plan::placement::{Placer, Refusals};
+use crate::ecs::plan::placement::Refusals;
 use crate::ecs::resource::Requirements;
 use crate::ecs::service::{Deployment, Service};
 use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task};
@@ -24,22 +24,6 @@ pub(super) struct Placed {
     /// How many found none.
     pub(super) unplaced: u32,
     pub(super) refusals: Option<Refusals>,
-}
-
-/// Places up to `count` tasks.
-pub(super) fn place(placer: &mut Placer<'_>, template: &Template, count: u32, ids: &mut Ids) -> Placed {
-    let mut placed = Placed::default();
-    for tried in 0..count {
-        match placer.decide(&template.needs) {
-            Ok((instance, decision)) => placed.tasks.push(template.task(ids, instance, decision)),
-            Err(refusals) => {
-                placed.refusals = Some(refusals);
-                placed.unplaced = count - tried;
-                break;
-            }
-        }
-    }
-    placed
 }
 
 /// What the tasks of a deployment have in common.
@@ -58,6 +42,7 @@ impl Template {
         now: Timestamp,
     ) -> Self {
         let needs = definition.facts.requirements();
+        let (kind, name) = crate::core::arn::kind_and_name(&service.key);
         let revision = service.records.revisions.get(&deployment.id);
         let images = revision.map(|revision| &revision.images).filter(|images| !images.is_empty());
         let task = Task {
@@ -66,11 +51,11 @@ impl Template {
             instance: InstanceId::NOWHERE,
             definition: deployment.task_definition.clone(),
             owner: Owner::Service { name: service.key.name.clone(), deployment: deployment.id },
-            group: Arc::from(format!("service:{}", service.key.name)),
+            group: Arc::from(format!("{kind}:{name}")),
             started_by: Some(Arc::from(deployment.id.to_string())),
             overrides: None,
             tags: tags(service, definition),
-            spec: spec(service, definition),
+            spec: spec(service, deployment, definition),
             traceparent: None,
             created_at: now,
             needs: needs.clone(),
@@ -115,7 +100,10 @@ fn tags(service: &Service, definition: &TaskDefinition) -> Vec<Tag> {
     if spec.enable_ecs_managed_tags() {
         let managed = [
             ("aws:ecs:clusterName", service.key.cluster.as_str()),
-            ("aws:ecs:serviceName", service.key.name.as_str()),
+            match service.key.name.daemon() {
+                Some(name) => ("aws:ecs:daemonName", name),
+                None => ("aws:ecs:serviceName", service.key.name.as_str()),
+            },
         ];
         tags.extend(managed.map(|(key, value)| Tag { key: key.to_owned(), value: value.to_owned() }));
     }
@@ -134,8 +122,8 @@ fn membership(service: &Service, deployment: &Deployment) -> Option<Membership> 
 }
 
 /// What is only echoed of the service's settings; nothing for most.
-fn spec(service: &Service, definition: &TaskDefinition) -> Option<Wire<pb::Task>> {
-    let of_service = &service.spec;
+fn spec(service: &Service, deployment: &Deployment, definition: &TaskDefinition) -> Option<Wire<pb::Task>> {
+    let of_service = service.launch_spec(deployment.id);
     let mut spec = if fargate::is_of(of_service) {
         fargate::shown(&definition.definition, of_service.platform_version())
     } else {
@@ -143,6 +131,6 @@ fn spec(service: &Service, definition: &TaskDefinition) -> Option<Wire<pb::Task>
         let launch_type = of_service.launch_type.filter(|kind| *kind != i32::from(pb::LaunchType::Ec2));
         pb::Task { launch_type, ..pb::Task::default() }
     };
-    spec.enable_execute_command = of_service.enable_execute_command().then_some(true);
+    spec.enable_execute_command = service.spec.enable_execute_command().then_some(true);
     (spec != pb::Task::default()).then(|| Wire::new(spec))
 }

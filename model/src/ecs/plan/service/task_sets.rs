@@ -5,12 +5,11 @@ use super::{Plan, Policy, Round, events, push_stops};
 use crate::command::Command;
 use crate::core::id::{DeploymentId, Ids, TaskId};
 use crate::core::time::Timestamp;
-use crate::ec2::view::subnet;
 use crate::ecs::command::{AdvanceService, ChangeTaskSets, TaskSetChange};
 use crate::ecs::service::task_set::{TaskSet, TaskSetStatus};
 use crate::ecs::service::{DeploymentBounds, DeploymentStatus, Service};
 use crate::ecs::task::DesiredStatus;
-use crate::ecs::view::fargate;
+use crate::ecs::view::launch;
 use crate::state::State;
 
 /// Plans for all task sets of an ACTIVE service.
@@ -68,12 +67,8 @@ fn alone(service: &Service, set: &TaskSet) -> Service {
     spec.launch_type = set.spec.launch_type;
     spec.platform_version.clone_from(&set.spec.platform_version);
     spec.capacity_provider_strategy.clone_from(&set.spec.capacity_provider_strategy);
-    let mut placement = if fargate::is_of(&spec) { fargate::rules() } else { service.placement.clone() };
-    let of_service = subnet::constraint(service.spec.network_configuration.as_ref());
-    placement.constraints.retain(|constraint| Some(constraint) != of_service.as_ref());
-    placement.constraints.extend(subnet::constraint(spec.network_configuration.as_ref()));
     Service {
-        placement,
+        placement: launch::rules_of_set(service, set),
         desired_count: set.computed_desired_count(service.desired_count),
         task_definition: deployment.task_definition.clone(),
         bounds: DeploymentBounds::default(),

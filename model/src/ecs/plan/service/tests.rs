@@ -23,6 +23,7 @@ mod grace;
 mod impaired;
 mod lifecycle;
 mod lost;
+mod providers;
 mod restart;
 mod rollback;
 mod rolling;

@@ -3,6 +3,8 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
+use crate::ecs::capacity_provider::{CapacityProvider, is_custom};
+use crate::state::State;
 
 /// Source: ECS API, `CapacityProviderStrategyItem`.
 const ITEMS: usize = 20;
@@ -40,10 +42,11 @@ fn check(items: &[pb::CapacityProviderStrategyItem]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A cluster's default strategy, as ECS shows it: weights and bases filled in.
-pub(super) fn of_cluster(
+/// A strategy of a cluster that has these providers, as ECS shows it: weights and bases filled in.
+pub(crate) fn of_cluster(
     items: &[pb::CapacityProviderStrategyItem],
     providers: &[String],
+    view: &State,
 ) -> Result<Vec<pb::CapacityProviderStrategyItem>, ApiError> {
     check(items)?;
     let unknown = items.iter().any(|item| providers.iter().all(|known| known != item.capacity_provider()));
@@ -53,7 +56,23 @@ pub(super) fn of_cluster(
                     capacity provider and try again.";
         return Err(ApiError::invalid(text));
     }
+    if items.iter().any(|item| is_managed(item, view)) && !items.iter().all(|item| is_managed(item, view)) {
+        let text = "A capacity provider strategy cannot contain a mix of capacity providers using Auto Scaling \
+                    groups and managed instances. Specify one or the other and try again.";
+        return Err(ApiError::invalid(text));
+    }
+    let is_repeated = |(at, item): (usize, &pb::CapacityProviderStrategyItem)| {
+        items[..at].iter().any(|earlier| earlier.capacity_provider == item.capacity_provider)
+    };
+    if is_custom(items) && items.iter().enumerate().any(is_repeated) {
+        return Err(ApiError::invalid("A capacity provider strategy cannot name a capacity provider twice."));
+    }
     Ok(filled(items))
+}
+
+/// Whether an item names a provider of managed instances.
+pub(crate) fn is_managed(item: &pb::CapacityProviderStrategyItem, view: &State) -> bool {
+    view.capacity_provider(item.capacity_provider()).is_some_and(CapacityProvider::is_managed_instances)
 }
 
 /// The same with the weights and bases that ECS fills in.

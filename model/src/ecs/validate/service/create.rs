@@ -11,6 +11,8 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, Ids, ServiceKey, ServiceName, TaskDefinitionKey};
 use crate::core::wire::Wire;
 use crate::core::{enums, tag};
+use crate::ecs::capacity_provider::is_custom;
+use crate::ecs::cluster::Cluster;
 use crate::ecs::limits::{SERVICES_PER_CLUSTER, TASKS_PER_SERVICE};
 use crate::ecs::service::rollout::{NewRecord, Records};
 use crate::ecs::service::task_set::Controller;
@@ -46,13 +48,13 @@ pub fn create(
         Controller::Ecs => {
             let definition = name::usable_task_definition(request.task_definition.as_deref(), view)?;
             let launch = Launch {
-                launch_type: request.launch_type,
+                launch_type: launch_type(request, cluster)?,
                 strategy: &request.capacity_provider_strategy,
                 cluster,
                 platform_version: request.platform_version.as_deref(),
                 network: request.network_configuration.as_ref(),
             };
-            let launched = launch.check(definition)?;
+            let launched = launch.check(definition, view)?;
             (Some(&**definition), Some(launched))
         }
         Controller::External => {
@@ -86,6 +88,17 @@ pub fn create(
     check_quota(view, &key.cluster)?;
     let command = connect::together(connected.names, Command::CreateService(Box::new(service)));
     Ok((key, draft.finish_with(command)))
+}
+
+/// A DAEMON service runs on the hosts of all providers, so a default strategy that names some does not apply to it.
+fn launch_type(request: &pb::CreateServiceRequest, cluster: &Cluster) -> Result<Option<i32>, ApiError> {
+    if request.scheduling_strategy() != pb::SchedulingStrategy::Daemon {
+        return Ok(request.launch_type);
+    }
+    let strategy = &request.capacity_provider_strategy;
+    daemon::check_strategy(strategy)?;
+    let ignores_default = strategy.is_empty() && is_custom(&cluster.spec.default_capacity_provider_strategy);
+    Ok(request.launch_type.or_else(|| ignores_default.then_some(pb::LaunchType::Ec2.into())))
 }
 
 /// The same request with the load balancers that gateways make for it; nothing where it names no port for them.
@@ -146,7 +159,7 @@ fn service_name(text: &str) -> Result<ServiceName, ApiError> {
     Err(ApiError::invalid(format!("Invalid service name: {text:?} must have {rule}.")))
 }
 
-fn check_token(token: Option<&str>) -> Result<(), ApiError> {
+pub(crate) fn check_token(token: Option<&str>) -> Result<(), ApiError> {
     let is_valid =
         |token: &str| token.len() <= TOKEN_LENGTH && token.bytes().all(|byte| (33..=126).contains(&byte));
     if token.is_none_or(is_valid) {

@@ -12,6 +12,7 @@ use crate::core::enums;
 use crate::core::error::ApiError;
 use crate::core::id::ServiceKey;
 use crate::core::wire::Wire;
+use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::cluster::Cluster;
 use crate::ecs::command::{NewDeployment, ServiceUpdate};
 use crate::ecs::gateway::Route;
@@ -84,6 +85,7 @@ pub(crate) fn deploy(
     if service.is_daemon() {
         let bounds = parsed.as_ref().map_or(service.bounds, |parsed| parsed.bounds);
         daemon::check(request.desired_count, &spec.placement_strategy, bounds)?;
+        daemon::check_strategy(&spec.capacity_provider_strategy)?;
     }
     let count = request.desired_count.map_or(Ok(service.desired_count), desired_count)?;
     volume::validate::launch::check_service(
@@ -95,7 +97,7 @@ pub(crate) fn deploy(
     let starts = starts_deployment(request, service, &spec, definition.map(AsRef::as_ref));
     if let Some(definition) = definition.filter(|_| starts) {
         let cluster = name::active_cluster(Some(service.key.cluster.as_str()), view)?;
-        check_launch(&mut spec, definition, cluster)?;
+        check_launch(&mut spec, definition, cluster, view)?;
         load_balancer::check_service(
             &spec.load_balancers,
             spec.service_connect_configuration.as_ref(),
@@ -229,10 +231,14 @@ fn spec(
         // Without a strategy what was launched by one goes on as it is.
         spec.launch_type = match (list.items.is_empty(), fargate::is_of(&spec)) {
             (true, true) => Some(pb::LaunchType::Fargate.into()),
-            (true, false) => spec.launch_type,
+            (true, false) => spec.launch_type.or(Some(pb::LaunchType::Ec2 as i32)),
             (false, _) => None,
         };
         spec.capacity_provider_strategy = filled(&list.items);
+        if is_custom(&list.items) {
+            // The version that it had on Fargate does not apply.
+            spec.platform_version = request.platform_version.clone().filter(|version| !version.is_empty());
+        }
     }
     if let Some(propagate) = enums::member::<pb::PropagateTags>("propagateTags", request.propagate_tags)? {
         spec.propagate_tags = Some(propagate.into());
@@ -310,6 +316,7 @@ fn check_launch(
     spec: &mut pb::Service,
     definition: &TaskDefinition,
     cluster: &Cluster,
+    view: &State,
 ) -> Result<(), ApiError> {
     let launch = Launch {
         launch_type: spec.launch_type,
@@ -318,7 +325,7 @@ fn check_launch(
         platform_version: spec.platform_version.as_deref(),
         network: spec.network_configuration.as_ref(),
     };
-    let launched = launch.check(definition)?;
+    let launched = launch.check(definition, view)?;
     spec.platform_family = launched.is_fargate().then(|| fargate::FAMILY.to_owned());
     spec.platform_version = launched.platform_version;
     spec.capacity_provider_strategy = launched.strategy;

@@ -1,4 +1,4 @@
-//! RunTask with a queue: the tasks wait for their places instead of being refused. ECS has nothing like it.
+//! RunTask with a queue: the tasks wait for their places instead of being refused, with or without managed scaling.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use super::start::Start;
 use super::template::Template;
 use crate::command::Command;
 use crate::core::error::ApiError;
-use crate::core::id::{InstanceId, TaskId};
+use crate::core::id::TaskId;
 use crate::core::time::Timestamp;
 use crate::ecs::command::QueueTasks;
 use crate::ecs::task::{Queueing, Task};
-use crate::ecs::view::fargate;
+use crate::state::State;
 
 /// From the lowest to the highest priority; without one a task has that of the middle.
 const PRIORITIES: std::ops::RangeInclusive<i32> = -1000..=1000;
@@ -48,14 +48,19 @@ pub(super) fn parse(
 }
 
 /// Puts a task of each id into the queue.
-pub(super) fn start(template: &Template<'_>, queueing: Queueing, ids: impl Iterator<Item = TaskId>) -> Start {
+pub(super) fn start(
+    template: &Template<'_>,
+    queueing: Queueing,
+    ids: impl Iterator<Item = TaskId>,
+    view: &State,
+) -> Start {
+    let mut division = template.division();
     let task = |id| {
-        let mut task = template.task(id, InstanceId::NOWHERE, None);
+        let mut task = template.unplaced(id, division.add(), view);
         task.scheduling.queue = Some(queueing);
         task
     };
-    let mut tasks: Vec<Task> = ids.map(task).collect();
-    fargate::divide(&template.providers, std::iter::empty(), &mut tasks);
+    let tasks: Vec<Task> = ids.map(task).collect();
     let cluster = template.cluster.clone();
     Start {
         cluster: cluster.clone(),

@@ -1,21 +1,26 @@
 //! RunTask and StartTask.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use berth_proto::ecs::v1 as pb;
 
 use super::template::{Call, Template};
 use super::{queue, token};
 use crate::command::Command;
 use crate::core::error::ApiError;
-use crate::core::id::{ClusterName, TaskId};
+use crate::core::id::{ClusterName, InstanceId, TaskId};
+use crate::ecs::capacity_provider;
 use crate::ecs::cluster::Cluster;
 use crate::ecs::command::StartTasks;
 use crate::ecs::limits::TASKS_PER_RUN;
-use crate::ecs::placement::{Decision, How};
+use crate::ecs::placement::{Decision, How, PlacementRules};
 use crate::ecs::plan::gpu;
 use crate::ecs::plan::placement::{Counted, Failure, Placer, Request};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::Task;
 use crate::ecs::validate::launch::Launch;
+use crate::ecs::view::capacity_provider::{Supply, is_pinned};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::{Admission, check_names};
@@ -58,26 +63,43 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     }
     if let Some(queueing) = queue::parse(request.queue.as_ref(), admission.now)? {
         let id = |place| token.map_or_else(|| admission.ids.task(), |call| call.id(place));
-        return Ok(queue::start(&template, queueing, (0..count).map(id)));
+        return Ok(queue::start(&template, queueing, (0..count).map(id), view));
     }
-    if fargate::hosts(view, cluster, template.is_fargate).next().is_none() {
+    let mut division = template.division();
+    let mut by_pool: BTreeMap<Option<&str>, Vec<Option<&str>>> = BTreeMap::new();
+    for provider in (0..count).map(|_| division.add()) {
+        by_pool.entry(capacity_provider::pool(provider)).or_default().push(provider);
+    }
+    let may_wait = |pool| {
+        Supply::of(view, cluster, template.is_fargate, pool).is_some()
+            && !is_pinned(view, cluster, None, &template.facts)
+    };
+    if fargate::hosts(view, cluster, template.is_fargate).next().is_none()
+        && !by_pool.keys().copied().any(may_wait)
+    {
         return Err(ApiError::invalid("No Container Instances were found in your cluster."));
     }
     let seed = admission.ids.short();
-    let placing = request_of(&template, view, seed);
-    let mut placer = Placer::new(&placing);
     let mut start = Placed::default();
-    for place in 0..count {
-        match placer.decide(&template.needs) {
-            Ok((instance, decision)) => {
-                let id = token.map_or_else(|| admission.ids.task(), |call| call.id(place));
-                start.tasks.push(template.task(id, instance, Some(decision)));
-            }
-            // The others are of the same kind: they would be refused for the same reasons.
-            Err(refusals) => {
-                start.failures = refusals.failures();
-                break;
-            }
+    for (pool, providers) in by_pool {
+        let rules = template.rules_in(pool);
+        let mut placer = Placer::new(&request_of(&template, &rules, view, seed));
+        // A placed task gets it too, so that it waits if another request takes its place first.
+        let queue = may_wait(pool).then(|| capacity_provider::queueing(admission.now));
+        for provider in providers {
+            let (instance, decision) = match placer.decide(&template.needs) {
+                Ok((instance, decision)) => (instance, Some(Arc::new(decision))),
+                Err(_) if queue.is_some() => (InstanceId::NOWHERE, None),
+                // The others are of the same kind: they would be refused for the same reasons.
+                Err(refusals) => {
+                    start.failures.extend(refusals.failures());
+                    break;
+                }
+            };
+            let id = token.map_or_else(|| admission.ids.task(), |call| call.id(start.tasks.len()));
+            let mut task = Task { instance, ..template.unplaced(id, provider, view) };
+            (task.scheduling.decision, task.scheduling.queue) = (decision, queue);
+            start.tasks.push(task);
         }
     }
     Ok(start.finish(&template, view))
@@ -93,7 +115,8 @@ pub(crate) fn with_placement<T>(
     let cluster = name::active_cluster(request.cluster.as_deref(), view)?;
     let template = of_run(request, cluster).template(&cluster.name, view, admission)?;
     let seed = admission.ids.short();
-    ask(&request_of(&template, view, seed), &template.needs)
+    let rules = template.rules_in(capacity_provider::pool(template.division().add()));
+    ask(&request_of(&template, &rules, view, seed), &template.needs)
 }
 
 /// StartTask.
@@ -106,7 +129,7 @@ pub fn start(
     check_names("Container instances", &request.container_instances, TASKS_PER_RUN)?;
     let template = of_start(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
-    let placing = request_of(&template, view, 0);
+    let placing = request_of(&template, &template.rules, view, 0);
     let mut placer = Placer::new(&placing);
     let mut start = Placed::default();
     for reference in &request.container_instances {
@@ -131,12 +154,17 @@ fn task_count(request: &pb::RunTaskRequest) -> Result<usize, ApiError> {
         .ok_or_else(|| ApiError::invalid(format!("count must be between 1 and {TASKS_PER_RUN}, is {count}.")))
 }
 
-fn request_of<'a>(template: &'a Template<'_>, view: &'a State, seed: u64) -> Request<'a> {
+fn request_of<'a>(
+    template: &'a Template<'_>,
+    rules: &'a PlacementRules,
+    view: &'a State,
+    seed: u64,
+) -> Request<'a> {
     Request {
         view,
         cluster: template.cluster,
         is_fargate: template.is_fargate,
-        rules: &template.rules,
+        rules,
         facts: &template.facts,
         counted: Counted::Group(&template.group),
         zone: None,
@@ -207,7 +235,6 @@ struct Placed {
 impl Placed {
     fn finish(mut self, template: &Template<'_>, view: &State) -> Start {
         gpu::assign(view, &mut self.tasks);
-        fargate::divide(&template.providers, std::iter::empty(), &mut self.tasks);
         let arn = |id| view.instance_arn(id, template.cluster);
         let render = |failure: Failure| pb::Failure {
             arn: failure.instance.map(arn),

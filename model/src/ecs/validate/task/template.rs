@@ -1,5 +1,6 @@
 //! What all tasks of one RunTask or StartTask have in common.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use berth_proto::ecs::v1 as pb;
@@ -12,12 +13,14 @@ use crate::core::tag::{self, Tag};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ec2::network::Membership;
+use crate::ecs::capacity_provider::Division;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::ecs::resource::Requirements;
 use crate::ecs::task::{DesiredStatus, Observed, Owner, Scheduling, Task, tags};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::validate::launch::{self, Launch};
 use crate::ecs::validate::task_definition::size::is_fargate_size;
+use crate::ecs::view::launch::{assign, confined};
 use crate::ecs::view::{fargate, name};
 use crate::state::State;
 use crate::validate::Admission;
@@ -52,11 +55,11 @@ pub(super) struct Template<'a> {
     pub(super) facts: Facts,
     pub(super) needs: Requirements,
     pub(super) group: Arc<str>,
-    /// What the placer is asked for.
+    /// The placement rules, without the constraint of a provider.
     pub(super) rules: PlacementRules,
     pub(super) is_fargate: bool,
     /// How the tasks are divided between providers; empty without.
-    pub(super) providers: Vec<pb::CapacityProviderStrategyItem>,
+    providers: Vec<pb::CapacityProviderStrategyItem>,
     definition: &'a TaskDefinition,
     started_by: Option<Arc<str>>,
     overrides: Option<Wire<pb::TaskOverride>>,
@@ -83,11 +86,11 @@ impl Call<'_> {
     ) -> Result<Template<'a>, ApiError> {
         self.check()?;
         let definition = name::usable_task_definition(self.task_definition, view)?;
-        let launched = self.launch.check(definition)?;
+        let launched = self.launch.check(definition, view)?;
         let rules =
             launch::rules(launched.is_fargate(), self.constraints, self.strategy, self.launch.network)?;
         let strategy = launched.is_fargate().then_some(&*launched.strategy);
-        let rules = fargate::placement(&rules, strategy, view.cluster(cluster)).into_owned();
+        let rules = fargate::placement(Cow::Owned(rules), strategy, view.cluster(cluster)).into_owned();
         let facts = overrides::facts(definition, self.overrides)?;
         if launched.is_fargate() {
             check_size(&facts)?;
@@ -168,6 +171,27 @@ fn check_size(facts: &Facts) -> Result<(), ApiError> {
 // === impl Template ===
 
 impl Template<'_> {
+    /// The provider of each task in turn.
+    pub(super) fn division(&self) -> Division<'_> {
+        Division::new(&self.providers, [])
+    }
+
+    /// The rules for a task that must run on the instances of the provider `pool`.
+    pub(super) fn rules_in(&self, pool: Option<&str>) -> Cow<'_, PlacementRules> {
+        confined(Cow::Borrowed(&self.rules), pool)
+    }
+
+    /// A task of a provider, on no instance yet.
+    pub(super) fn unplaced(&self, id: TaskId, provider: Option<&str>, view: &State) -> Task {
+        let mut task = self.task(id, InstanceId::NOWHERE, None);
+        assign(view, &mut task, provider);
+        if let Some(pool) = task.pool() {
+            let rules = self.rules_in(Some(pool)).into_owned();
+            task.scheduling.rules = Some(Arc::new(rules));
+        }
+        task
+    }
+
     pub(super) fn task(&self, id: TaskId, instance: InstanceId, decision: Option<Decision>) -> Task {
         let decision = decision.map(Arc::new);
         let retained = self.retained_volume.iter().map(|volume| {

@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as pb;
 
 use crate::core::error::ApiError;
-use crate::ecs::validate::placement;
+use crate::ecs::placement::parse;
 
 /// GiB of storage that Fargate has for a task. Source: ECS API, `EphemeralStorage`.
 const STORAGE_GIB: std::ops::RangeInclusive<i32> = 21..=200;
@@ -46,12 +46,12 @@ fn check_cpu(definition: &pb::TaskDefinition, cpu_units: Option<u32>) -> Result<
 }
 
 fn check_constraints(constraints: &[pb::TaskDefinitionPlacementConstraint]) -> Result<(), ApiError> {
-    placement::check_constraint_count(constraints.len()).map_err(|error| ApiError::client(error.message))?;
+    parse::check_constraint_count(constraints.len()).map_err(|error| ApiError::client(error.message))?;
     for constraint in constraints {
         if constraint.r#type() == pb::TaskDefinitionPlacementConstraintType::Unspecified {
             return Err(ApiError::client("placementConstraints need a type."));
         }
-        placement::expression("placementConstraints", constraint.expression())
+        parse::expression("placementConstraints", constraint.expression())
             .map_err(|error| ApiError::client(error.message))?;
     }
     Ok(())

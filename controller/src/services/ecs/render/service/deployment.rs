@@ -51,7 +51,7 @@ pub(super) fn deployments(
 ) -> Vec<pb::Deployment> {
     let (scope, resources) = (view.scope(), connect::resources(view, service));
     let message = |deployment: &Deployment| {
-        let tasks = counts.tasks(deployment.id);
+        let (tasks, launch) = (counts.tasks(deployment.id), service.launch_spec(deployment.id));
         // One that is being replaced wants no more than it still has.
         let desired = match deployment.status {
             DeploymentStatus::Primary => count(service.desired_count),
@@ -67,10 +67,10 @@ pub(super) fn deployments(
             failed_tasks: Some(count(deployment.failed_tasks)),
             created_at: Some(deployment.created_at.to_message()),
             updated_at: Some(deployment.updated_at.to_message()),
-            capacity_provider_strategy: spec.capacity_provider_strategy.clone(),
-            launch_type: spec.launch_type,
-            platform_version: spec.platform_version.as_deref().map(|text| version_number(text).to_owned()),
-            platform_family: spec.platform_family.clone(),
+            capacity_provider_strategy: launch.capacity_provider_strategy.clone(),
+            launch_type: launch.launch_type,
+            platform_version: launch.platform_version.as_deref().map(|text| version_number(text).to_owned()),
+            platform_family: launch.platform_family.clone(),
             network_configuration: spec.network_configuration.clone(),
             service_connect_configuration: connect::shown(service, deployment.id),
             volume_configurations: service

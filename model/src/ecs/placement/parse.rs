@@ -1,4 +1,4 @@
-//! Placement constraints and strategies of services and tasks.
+//! Parses the placement constraints and strategies of services and tasks.
 
 use berth_proto::ecs::v1 as pb;
 
@@ -12,7 +12,7 @@ const CONSTRAINTS: usize = 10;
 const EXPRESSION_LENGTH: usize = 2000;
 
 /// Reads what a request asks of the placer.
-pub(super) fn rules(
+pub(crate) fn rules(
     constraints: &[pb::PlacementConstraint],
     strategy: &[pb::PlacementStrategy],
 ) -> Result<PlacementRules, ApiError> {
@@ -26,7 +26,7 @@ pub(super) fn rules(
     })
 }
 
-pub(super) fn check_constraint_count(count: usize) -> Result<(), ApiError> {
+pub(crate) fn check_constraint_count(count: usize) -> Result<(), ApiError> {
     if count <= CONSTRAINTS {
         return Ok(());
     }
@@ -34,7 +34,7 @@ pub(super) fn check_constraint_count(count: usize) -> Result<(), ApiError> {
 }
 
 /// Reads an expression of the cluster query language; `what` is the member that it stands in.
-pub(super) fn expression(what: &str, text: &str) -> Result<Expression, ApiError> {
+pub(crate) fn expression(what: &str, text: &str) -> Result<Expression, ApiError> {
     if !(1..=EXPRESSION_LENGTH).contains(&text.chars().count()) {
         let message = format!("{what} needs an expression of 1 to {EXPRESSION_LENGTH} characters.");
         return Err(ApiError::invalid(message));

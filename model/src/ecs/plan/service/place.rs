@@ -1,0 +1,245 @@
+//! Places the tasks of a deployment on the instances of their providers.
+//!
+//! A task that fits nowhere waits in PROVISIONING if something adds instances for it (see [`Supply`]). It counts as a current
+//! task that is pending. The service's own planner places it, before any new task, and stops it at its deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::census::Census;
+use super::start::{Placed, Template};
+use super::{PLACEMENT_RETRY, Round, events, push_stops, refusal};
+use crate::command::Command;
+use crate::core::id::TaskId;
+use crate::core::limits::TASKS_PER_COMMAND;
+use crate::ecs::capacity_provider::{self, Division, pool};
+use crate::ecs::command::{PlaceTasks, Placing, StartTasks, StopTasks};
+use crate::ecs::limits::QUEUED_TASKS;
+use crate::ecs::placement::PlacementRules;
+use crate::ecs::plan::gpu;
+use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
+use crate::ecs::task::{StopCode, Task};
+use crate::ecs::task_definition::{Facts, TaskDefinition};
+use crate::ecs::view::capacity_provider::{Supply, is_pinned, strategy_hint};
+use crate::ecs::view::launch::{self, Launching};
+
+/// The tasks that are left without an instance.
+#[derive(Default)]
+pub(super) struct Shortfall {
+    /// How many, waiting or not.
+    pub(super) unplaced: u32,
+    /// Some of them wait for instances that can be expected.
+    pub(super) is_growing: bool,
+    /// How many this plan queues.
+    queued: usize,
+    /// Why the first of them fits nowhere.
+    refusals: Option<Refusals>,
+}
+
+/// The tasks that need an instance of one provider.
+#[derive(Default)]
+pub(super) struct Demand<'a> {
+    /// Oldest first.
+    pub(super) waiting: Vec<&'a Task>,
+    /// Those that do not exist yet.
+    pub(super) new: Vec<Task>,
+}
+
+// === impl Round ===
+
+impl<'a> Round<'a, '_> {
+    pub(super) fn launching(&self) -> Launching<'a> {
+        Launching::of(self.view, self.service, self.primary.id)
+    }
+
+    /// Stops the waiting tasks that are no longer needed. Returns whether there were any.
+    pub(super) fn dismiss_waiting(&mut self, census: &Census<'a>) -> bool {
+        let (mut kept, mut dismissed): (Vec<&Task>, Vec<&Task>) = census
+            .waiting()
+            .partition(|task| task.deployment() == Some(self.primary.id) && !self.primary.trouble.halted);
+        if !kept.is_empty() {
+            let most = if self.service.settings.at_most_one { 1 } else { u32::MAX };
+            let desired = usize::try_from(self.service.desired_count.min(most)).unwrap_or(usize::MAX);
+            let surplus = census.current().count().saturating_sub(desired).min(kept.len());
+            // The newest go first, within the proportions of the strategy.
+            kept.sort_by_key(|task| task.created_at);
+            let mut by_provider: BTreeMap<Option<&str>, Vec<&Task>> = BTreeMap::new();
+            kept.into_iter().for_each(|task| by_provider.entry(task.provider()).or_default().push(task));
+            let mut division = Division::new(self.launching().strategy, census.current());
+            for _ in 0..surplus {
+                let provider =
+                    division.remove(|name| by_provider.get(&Some(name)).is_some_and(|it| !it.is_empty()));
+                dismissed.extend(by_provider.get_mut(&provider).and_then(Vec::pop));
+            }
+        }
+        let ids: Vec<TaskId> = dismissed.iter().map(|task| task.id).collect();
+        push_stops(&mut self.plan, self.service, &ids, &events::scaling_reason(self.primary.id));
+        !ids.is_empty()
+    }
+
+    /// Places the tasks that wait and `count` new ones.
+    pub(super) fn place(
+        &mut self,
+        census: &Census<'a>,
+        definition: &TaskDefinition,
+        count: u32,
+        texts: &mut Vec<String>,
+    ) -> Shortfall {
+        let (launching, leaving) = (self.launching(), census.not_staying());
+        let needs = definition.facts.requirements();
+        let (mut placed, mut shortfall) = (Vec::new(), Shortfall::default());
+        for (pool, mut demand) in self.demands(census, definition, count) {
+            let rules = launching.rules(pool);
+            let mut placer = self.placer(&launching, &rules, &definition.facts, &leaving);
+            let mut refusals = None;
+            let mut decide = || placer.decide(&needs).map_err(|refused| refusals = Some(refused)).ok();
+            let wanted = demand.waiting.len() + demand.new.len();
+            let places: Vec<_> = std::iter::from_fn(&mut decide).take(wanted).collect();
+            let old = places.len().min(demand.waiting.len());
+            let tasks = demand.waiting.drain(..old).cloned().chain(demand.new.drain(..places.len() - old));
+            placed.extend(tasks.zip(places).map(|(mut task, (instance, decision))| {
+                (task.instance, task.scheduling.decision) = (instance, Some(Arc::new(decision)));
+                task
+            }));
+            if let Some(refusals) = refusals {
+                self.leave_unplaced((pool, demand), refusals, &definition.facts, &mut shortfall, texts);
+            }
+        }
+        gpu::assign(self.view, &mut placed);
+        let (waited, new): (Vec<Task>, Vec<Task>) =
+            placed.into_iter().partition(|task| task.scheduling.queue.is_some());
+        for tasks in waited.chunks(TASKS_PER_COMMAND) {
+            let placings = tasks.iter().map(Placing::of).collect();
+            self.plan.commands.push(Command::PlaceTasks(PlaceTasks { placings, claim: None }));
+        }
+        self.push_starts(new);
+        self.record_shortfall(&mut shortfall);
+        shortfall
+    }
+
+    /// The tasks that wait and `count` new ones, by the provider whose instances they need.
+    pub(super) fn demands(
+        &mut self,
+        census: &Census<'a>,
+        definition: &TaskDefinition,
+        count: u32,
+    ) -> BTreeMap<Option<&'a str>, Demand<'a>> {
+        let mut demands: BTreeMap<Option<&'a str>, Demand<'a>> = BTreeMap::new();
+        let mut waiting: Vec<&'a Task> = census.current().filter(|task| task.is_queued()).collect();
+        waiting.sort_by_key(|task| task.created_at);
+        waiting.into_iter().for_each(|task| demands.entry(task.pool()).or_default().waiting.push(task));
+        let mut division = Division::new(self.launching().strategy, census.current());
+        // Tasks of the same provider share their parts.
+        let mut templates: BTreeMap<Option<&str>, Task> = BTreeMap::new();
+        for _ in 0..count {
+            let provider = division.add();
+            let template = templates.entry(provider).or_insert_with(|| {
+                let mut task = Template::new(self.service, self.primary, definition, self.now).into_task();
+                launch::assign(self.view, &mut task, provider);
+                task
+            });
+            let task = Task { id: self.ids.task(), ..template.clone() };
+            demands.entry(pool(provider)).or_default().new.push(task);
+        }
+        demands
+    }
+
+    /// Queues the tasks that fit nowhere if they may wait, stops those whose deadline has passed, and says why.
+    pub(super) fn leave_unplaced(
+        &mut self,
+        (pool, demand): (Option<&str>, Demand<'a>),
+        refusals: Refusals,
+        facts: &Facts,
+        shortfall: &mut Shortfall,
+        texts: &mut Vec<String>,
+    ) {
+        let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
+        let launching = self.launching();
+        let supply = Supply::of(view, cluster, launching.is_fargate, pool);
+        let supply = supply.filter(|_| !is_pinned(view, cluster, Some(service), facts));
+        let unplaced = demand.waiting.len() + demand.new.len();
+        shortfall.unplaced += u32::try_from(unplaced).unwrap_or(u32::MAX);
+        let obstacle = supply.map(|supply| supply.obstacle(view, cluster)).unwrap_or_default();
+        self.expire(&demand.waiting, &format!("{}{obstacle}", refusals.timeout()), texts);
+        if let Some(supply) = supply {
+            let room = QUEUED_TASKS.saturating_sub(view.queued_in(cluster).count() + shortfall.queued);
+            let mut new = demand.new;
+            new.truncate(room);
+            new.iter_mut()
+                .for_each(|task| task.scheduling.queue = Some(capacity_provider::queueing(self.now)));
+            shortfall.queued += new.len();
+            shortfall.is_growing |= supply.can_grow(view, cluster);
+            self.push_starts(new);
+            texts.push(events::waiting(service, &supply.name(), &format!("{}{obstacle}", refusals.cause())));
+        } else {
+            let hint = strategy_hint(view, cluster).filter(|_| pool.is_none() && !launching.is_fargate);
+            let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
+            texts.push(format!("{}{hint}", refusals.event(service.key.name.as_str())));
+        }
+        self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
+        self.plan.notes.push(refusals.summary());
+        shortfall.refusals.get_or_insert(refusals);
+    }
+
+    /// Stores with the service why its tasks fit nowhere, or that they all do.
+    pub(super) fn record_shortfall(&mut self, shortfall: &mut Shortfall) {
+        let placed =
+            Placed { tasks: Vec::new(), unplaced: shortfall.unplaced, refusals: shortfall.refusals.take() };
+        self.plan.commands.extend(refusal::to_record(self.service, &placed, self.now));
+    }
+
+    pub(super) fn placer<'p>(
+        &mut self,
+        launching: &Launching<'_>,
+        rules: &'p PlacementRules,
+        facts: &'p Facts,
+        leaving: &'p BTreeSet<TaskId>,
+    ) -> Placer<'p>
+    where
+        'a: 'p,
+    {
+        Placer::new(&Request {
+            view: self.view,
+            cluster: &self.service.key.cluster,
+            is_fargate: launching.is_fargate,
+            rules,
+            facts,
+            counted: Counted::Service { key: &self.service.key, leaving },
+            zone: None,
+            seed: self.ids.short(),
+        })
+    }
+
+    /// Stops the waiting tasks whose deadline has passed. Each counts as a task that failed to start.
+    fn expire(&mut self, waiting: &[&Task], reason: &str, texts: &mut Vec<String>) {
+        let mut overdue = Vec::new();
+        for task in waiting {
+            match task.scheduling.queue.and_then(|queue| queue.deadline) {
+                Some(deadline) if deadline <= self.now => overdue.push(task.id),
+                Some(deadline) => self.plan.wake_at(deadline),
+                None => {}
+            }
+        }
+        for tasks in overdue.chunks(TASKS_PER_COMMAND) {
+            let (code, reason) = (StopCode::TaskFailedToStart, reason.to_owned());
+            self.plan.commands.push(Command::StopTasks(StopTasks {
+                service: None,
+                tasks: tasks.to_vec(),
+                code,
+                reason,
+            }));
+        }
+        if !overdue.is_empty() {
+            texts.push(events::timed_out(self.service));
+        }
+    }
+
+    fn push_starts(&mut self, mut tasks: Vec<Task>) {
+        while !tasks.is_empty() {
+            let rest = tasks.split_off(tasks.len().min(TASKS_PER_COMMAND));
+            let service = Some((self.service.key.clone(), self.service.generation));
+            self.plan.commands.push(Command::StartTasks(StartTasks { service, tasks }));
+            tasks = rest;
+        }
+    }
+}

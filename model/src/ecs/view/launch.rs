@@ -1,0 +1,138 @@
+//! Where the tasks of a deployment or a task set run: launch type, capacity provider strategy and placement rules.
+
+use std::borrow::Cow;
+
+use berth_proto::ecs::v1 as pb;
+
+use super::fargate;
+use crate::core::id::DeploymentId;
+use crate::core::wire::Wire;
+use crate::ec2::view::subnet;
+use crate::ecs::capacity_provider::{self, CapacityProvider};
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::placement::{PlacementRules, parse};
+use crate::ecs::service::Service;
+use crate::ecs::service::revert::{changes_providers, reverted};
+use crate::ecs::service::task_set::TaskSet;
+use crate::ecs::task::Task;
+use crate::state::State;
+
+/// See the module.
+pub(crate) struct Launching<'a> {
+    pub(crate) is_fargate: bool,
+    /// Empty with a launch type.
+    pub(crate) strategy: &'a [pb::CapacityProviderStrategyItem],
+    /// Without the constraint of a provider.
+    rules: Cow<'a, PlacementRules>,
+}
+
+/// The placement rules of a service after a rollback to this revision.
+pub(crate) fn reverted_rules<'a>(
+    service: &'a Service,
+    revision: &Wire<pb::Service>,
+) -> Cow<'a, PlacementRules> {
+    if !changes_providers(&service.spec, revision) {
+        return Cow::Borrowed(&service.placement);
+    }
+    let spec = reverted(&service.spec, revision);
+    let mut rules = if fargate::is_of(&spec) {
+        fargate::rules()
+    } else {
+        // They were valid when they were stored.
+        parse::rules(&spec.placement_constraints, &spec.placement_strategy).unwrap_or_default()
+    };
+    rules.constraints.extend(subnet::constraint(spec.network_configuration.as_ref()));
+    Cow::Owned(rules)
+}
+
+/// The placement rules of a task set.
+pub(crate) fn rules_of_set(service: &Service, set: &TaskSet) -> PlacementRules {
+    let mut rules = if is_fargate_set(set) { fargate::rules() } else { service.placement.clone() };
+    let of_service = service.spec.network_configuration.as_ref();
+    let own = subnet::constraint(set.spec.network_configuration.as_ref().or(of_service));
+    let of_service = subnet::constraint(of_service);
+    rules.constraints.retain(|constraint| Some(constraint) != of_service.as_ref());
+    rules.constraints.extend(own);
+    rules
+}
+
+/// The same rules, confined to the instances of a provider.
+pub(crate) fn confined<'a>(
+    mut rules: Cow<'a, PlacementRules>,
+    pool: Option<&str>,
+) -> Cow<'a, PlacementRules> {
+    if let Some(provider) = pool {
+        rules.to_mut().constraints.push(capacity_provider::constraint(provider));
+    }
+    rules
+}
+
+/// Records a new task's provider, and the launch type that follows from it.
+pub(crate) fn assign(view: &State, task: &mut Task, provider: Option<&str>) {
+    let Some(provider) = provider else { return };
+    let mut spec = task.spec.as_ref().map(Wire::to_owned_message).unwrap_or_default();
+    spec.capacity_provider_name = Some(provider.to_owned());
+    if view.capacity_provider(provider).is_some_and(CapacityProvider::is_managed_instances) {
+        spec.launch_type = Some(pb::LaunchType::ManagedInstances.into());
+    }
+    task.spec = Some(Wire::new(spec));
+}
+
+/// Whether an instance belongs to the provider `pool`. Without a provider, every instance does.
+pub(crate) fn is_in_pool(instance: &ContainerInstance, pool: Option<&str>) -> bool {
+    pool.is_none() || instance.attribute(capacity_provider::ATTRIBUTE) == pool
+}
+
+fn is_fargate_set(set: &TaskSet) -> bool {
+    let strategy = &set.spec.capacity_provider_strategy;
+    set.spec.launch_type() == pb::LaunchType::Fargate
+        || !(strategy.is_empty() || capacity_provider::is_custom(strategy))
+}
+
+fn task_set(service: &Service, id: DeploymentId) -> Option<&TaskSet> {
+    service.task_sets.iter().find(|set| set.id() == id)
+}
+
+// === impl Launching ===
+
+impl<'a> Launching<'a> {
+    /// That of a deployment or a task set.
+    pub(crate) fn of(view: &State, service: &'a Service, id: DeploymentId) -> Self {
+        let (is_fargate, rules) = match task_set(service, id) {
+            Some(set) => (is_fargate_set(set), Cow::Owned(rules_of_set(service, set))),
+            None => {
+                let spec = service.launch_spec(id);
+                (fargate::is_of(spec), reverted_rules(service, spec))
+            }
+        };
+        let strategy = Self::strategy_of(service, id);
+        let rules =
+            fargate::placement(rules, is_fargate.then_some(strategy), view.cluster(&service.key.cluster));
+        Self { is_fargate, strategy, rules }
+    }
+
+    /// The strategy alone.
+    pub(crate) fn strategy_of(
+        service: &'a Service,
+        id: DeploymentId,
+    ) -> &'a [pb::CapacityProviderStrategyItem] {
+        match task_set(service, id) {
+            Some(set) => &set.spec.capacity_provider_strategy,
+            None => &service.launch_spec(id).capacity_provider_strategy,
+        }
+    }
+
+    /// The providers that have instances of their own, or a single `None` for all instances.
+    pub(crate) fn pools(&self) -> Vec<Option<&'a str>> {
+        if capacity_provider::is_custom(self.strategy) {
+            self.strategy.iter().map(|item| Some(item.capacity_provider())).collect()
+        } else {
+            vec![None]
+        }
+    }
+
+    /// The rules for a task of one of [`Self::pools`].
+    pub(crate) fn rules(&self, pool: Option<&str>) -> Cow<'a, PlacementRules> {
+        confined(self.rules.clone(), pool)
+    }
+}
