@@ -93,7 +93,7 @@ export function CreateGroup({ drivers, clusters, groups }) {
   const isFirst = !cluster.registeredContainerInstancesCount && !cluster.defaultCapacityProviderStrategy?.length
     && !groups.some(group => group.cluster === cluster.clusterName);
   const form = { name: '', min: 0, max: 4, shape: '', zones: '', fargate: isFirst, isDefault: isFirst, ...given, cluster: cluster.clusterName ?? 'default' };
-  const set = field => value => setGiven({ ...given, [field]: value });
+  const set = field => value => setGiven(before => ({ ...before, [field]: value }));
   const optional = (option, value) => value ? [option, value] : [];
   const command = berth(form.cluster, 'capacity', 'create', form.name || 'NAME', '--max', form.max, ...optional('--min', form.min), '--driver', driver.name,
     ...optional('--shape', form.shape), ...optional('--zone', split(form.zones).join(',')), `--default=${form.isDefault}`, `--fargate=${form.fargate}`);
@@ -104,7 +104,7 @@ export function CreateGroup({ drivers, clusters, groups }) {
     <${Count} title="Minimum machines" value=${form.min} max=${form.max} change=${set('min')} />
     <${Count} title="Maximum machines" value=${form.max} change=${set('max')} />
     <${Choice} title="Cluster" value=${form.cluster} change=${set('cluster')} options=${clusters.map(one => [one.clusterName])} />
-    <${Choice} title="Driver" value=${driver.name} change=${name => setGiven({ ...given, driver: name, shape: '' })} options=${drivers.map(one => [one.name])} />
+    <${Choice} title="Driver" value=${driver.name} change=${name => setGiven(before => ({ ...before, driver: name, shape: '' }))} options=${drivers.map(one => [one.name])} />
     <${Choice} title="Shape" value=${form.shape} change=${set('shape')} options=${[['', 'Any that fits'], ...(driver.shapes ?? []).map(shape => [shape.name])]} />
     <p><label>Zones <input placeholder="automatic, or a,b" value=${form.zones} onInput=${event => set('zones')(event.target.value)} /></label></p>
     <${Check} title="Make it the cluster's default capacity provider strategy" value=${form.isDefault} change=${set('isDefault')} />
@@ -131,7 +131,7 @@ export function Resize({ group }) {
     act=${() => call(`${GROUPS}/UpdateAutoScalingGroup`, { ...request, ...given })} done=${() => setGiven({})}
     commands=${commands.map(words => words.map(quoted).join(' '))}>
     ${sizes.map(([field, title, current]) => html`<${Count} title=${title} value=${given[field] ?? current ?? 0}
-      change=${value => setGiven({ ...given, [field]: value })} />`)}
+      change=${value => setGiven(before => ({ ...before, [field]: value }))} />`)}
     ${group.provider?.managedScaling && html`<p>Managed scaling changes the desired number as tasks need, between the minimum and the maximum.</p>`}
   <//>`;
 }

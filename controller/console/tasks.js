@@ -104,7 +104,8 @@ function Facts({ task }) {
   const took = (from, until) => from && until && duration(until - from);
   return html`<dl class="facts">
     ${fact('Service', service && html`<a href=${to('service', cluster, service)}>${service}</a>`)}
-    ${fact('Task definition', html`<a href=${to('definition', short(task.taskDefinitionArn))}>${short(task.taskDefinitionArn)}</a>`)}
+    ${fact('Task definition', task.taskDefinitionArn?.includes(':daemon-task-definition/') ? short(task.taskDefinitionArn)
+      : html`<a href=${to('definition', short(task.taskDefinitionArn))}>${short(task.taskDefinitionArn)}</a>`)}
     ${fact('Instance', task.containerInstanceArn && html`<a href=${to('instances', { open: brief(task.containerInstanceArn) })}>
       ${brief(task.containerInstanceArn)}</a> ${task.availabilityZone}`)}
     ${fact('Running for', task.startedAt && (took(task.startedAt, task.stoppedAt) || html`<${Age} of=${task.startedAt} />`))}

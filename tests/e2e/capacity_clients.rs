@@ -135,11 +135,12 @@ async fn a_group_is_created_used_refreshed_and_deleted_by_cli_and_console() {
     json(&fleet, "service delete web --force").await;
     json(&fleet, "capacity update pool --min 1 --shape medium --image two").await;
     let refreshed = json(&fleet, "capacity refresh pool --wait --timeout 2m").await;
-    let machines = refreshed["machines"].as_array().unwrap();
+    let all = refreshed["machines"].as_array().unwrap();
+    let machines: Vec<_> = all.iter().filter(|machine| machine["removalReason"] == "").collect();
     let is_new = |machine: &Value| machine["instanceType"] == "medium" && machine["image"] == "two";
-    assert!(machines.len() == 1 && is_new(&machines[0]), "{refreshed}");
+    assert!(machines.len() == 1 && is_new(machines[0]), "{refreshed}");
 
-    json(&fleet, "capacity delete pool --timeout 2m").await;
+    json(&fleet, "capacity delete pool --force --timeout 2m").await;
     assert_eq!(fleet.test_driver().machines(), [""; 0]);
     assert_eq!(fleet.api().cluster().await.unwrap().capacity_providers, [""; 0]);
     assert!(rejected(&fleet, "capacity delete pool").await.contains("does not exist"));

@@ -30,17 +30,21 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 /// Reading what is in a cluster.
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
-    berth:DescribeDrains berth:DescribeVolumes";
+    berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup";
 
-/// Reading what belongs to no cluster, except the values of secrets and parameters.
+/// Reading what belongs to no cluster, except the values of secrets and parameters, and the versions of launch templates,
+/// whose user data may hold secrets.
 const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListTaskDefinition* \
+    ecs:DescribeDaemonTaskDefinition ecs:ListDaemonTaskDefinitions \
     ecs:DescribeCapacityProviders ecs:ListAccountSettings acm:Describe* acm:List* application-autoscaling:Describe* \
     application-autoscaling:List* cloudwatch:Describe* cloudwatch:Get* cloudwatch:List* codedeploy:Get* \
-    codedeploy:List* ec2:Describe* ecr:Describe* ecr:List* ecr:Get*Policy* \
+    codedeploy:List* ec2:DescribeAvailabilityZones ec2:DescribeImages ec2:DescribeInstance* ec2:DescribeLaunchTemplates \
+    ec2:DescribeNetworkInterfaces ec2:DescribeRouteTables ec2:DescribeSecurityGroup* ec2:DescribeSubnets \
+    ec2:DescribeTags ec2:DescribeVpcs ecr:Describe* ecr:List* ecr:Get*Policy* \
     elasticloadbalancing:Describe* logs:Describe* logs:List* \
     secretsmanager:DescribeSecret secretsmanager:List* servicediscovery:Discover* servicediscovery:Get* \
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
-    berth:ListReconcilers berth:DescribeSecurityGroups";
+    autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers";
 
 /// Changing services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \

@@ -192,6 +192,9 @@ impl Create {
         let name = self.name.as_str();
         // After any other failure the request may have taken effect.
         let is_rejected = failure.exit == Exit::Refused;
+        if is_rejected && created.contains(&Part::Group) {
+            context.output.note("A request was rejected. Deleting what was created.");
+        }
         while let Some(part) = created.last().filter(|_| is_rejected) {
             let deleted = match part {
                 Part::Provider => provider::delete(session, name).await,

@@ -150,7 +150,8 @@ impl Delete {
         );
         let tasks = machines.iter().map(|machine| machine.task_count).sum::<u32>() + group.waiting_tasks;
         if tasks > 0 && !self.force {
-            found.push(format!("It has {}. Stop them, or add `--force`.", plural(tasks, "task")));
+            found
+                .push(format!("It has {}. Add `--force` to delete the group anyway.", plural(tasks, "task")));
         }
         found
     }
