@@ -10,7 +10,7 @@ CLIENTS=$(deploy/aws-clients.sh)
 DIR=$(mktemp -d)
 DESTROY_LIMIT_S=120
 # Arguments that AWS does not store, so an import cannot restore them.
-LOCAL_ARGUMENTS='force_delete|force_delete_warm_pool|ignore_failed_scaling_activities|wait_for_capacity_timeout|wait_for_steady_state'
+LOCAL_ARGUMENTS='force_delete|force_delete_warm_pool|ignore_failed_scaling_activities|wait_for_capacity_timeout'
 
 berth() { "$BIN/berth" "$@"; }
 aws() { "$CLIENTS/bin/python" "$CLIENTS/bin/aws" --output text "$@"; }
