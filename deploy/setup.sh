@@ -39,6 +39,7 @@ git git
 faketime faketime
 jq jq
 skopeo skopeo
+ssh openssh-client
 tc iproute2
 musl-gcc musl-tools
 nsenter util-linux
@@ -66,6 +67,8 @@ missing_packages() {
     done | sort -u
     # Debian's Python comes without what makes a venv.
     [ "$FOR" != tests ] || python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
+    # The tests run sshd without installing it, which would start it on port 22.
+    [ "$FOR" != tests ] || [ -e "/usr/lib/$(uname -m)-linux-gnu/libwrap.so.0" ] || ! command -v apt-get >/dev/null || echo libwrap0
     # The test image is one static file, so it is linked against the C library's archive.
     [ -n "$(cc -print-file-name=libc.a 2>/dev/null | grep / || true)" ] || echo libc6-dev
 }
@@ -160,6 +163,8 @@ bring_tools_of_tests() {
         say "the image registry could not be fetched: the tests that need it will be skipped"
     ./fetch.sh busybox-static busybox >/dev/null ||
         say "busybox could not be fetched: the tests that need it will be skipped"
+    [ -x /usr/sbin/sshd ] || ./fetch.sh openssh-server sshd >/dev/null ||
+        say "sshd could not be fetched: the test of the ssh driver will be skipped"
     ./conda-program.sh docker-compose docker-compose >/dev/null ||
         say "Docker Compose could not be installed: the tests that compare with it will be skipped"
     ./conda-program.sh seaweedfs=4.18 weed >/dev/null ||

@@ -151,7 +151,7 @@ libvirt() {
     cd "$SHARE"
     local package=${1:-} kvm=false
     [ -n "$package" ] || package=$(package)
-    deploy/images.sh app
+    docker image inspect berth-app:1 >/dev/null 2>&1 || deploy/images.sh app
     mkdir -p "$TARGET/vm"
     BERTH_GUEST_BASE=$TARGET/vm/guest-base.tar deploy/guest-image.sh "$package" "$TARGET/vm/guest.qcow2"
     tar -xOf "$TARGET/vm/guest-base.tar" --wildcards './boot/vmlinuz-*' >"$TARGET/vm/guest-kernel"

@@ -1,3 +1,5 @@
+//! Runs the join script in a real shell, and reads the user data as cloud-init does.
+
 use std::io::Write as _;
 use std::process::{Command, Output};
 

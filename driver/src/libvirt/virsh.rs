@@ -117,22 +117,24 @@ impl Virsh {
     }
 
     async fn read(&self, name: Option<&str>) -> Result<Vec<Domain>, Error> {
-        let (uuids, mut domains, mut errors) = (self.uuids(name).await?, Vec::new(), String::new());
+        let (uuids, mut domains, mut problem) = (self.uuids(name).await?, Vec::new(), None);
         for batch in uuids.chunks(BATCH) {
             let commands: String =
                 batch.iter().map(|it| format!("dumpxml {it}; domstate {it} --reason; ")).collect();
             // virsh continues after a command that fails, so its exit status says little.
             let output = self.output(&[&commands]).await?;
-            domains.extend(domain::parse(&String::from_utf8_lossy(&output.stdout)));
-            errors.push_str(&output.stderr);
+            let read = domain::parse(&String::from_utf8_lossy(&output.stdout));
+            if read.len() < batch.len() {
+                problem = Some(output.failure("virsh dumpxml"));
+            }
+            domains.extend(read);
         }
-        let missing: Vec<_> =
-            uuids.iter().filter(|uuid| domains.iter().all(|it| it.uuid != **uuid)).collect();
-        if !missing.is_empty() && self.uuids(name).await?.iter().any(|uuid| missing.contains(&uuid)) {
-            return Err(Error::unknown(format!(
-                "virsh could not read every domain{}",
-                child::detail(&errors)
-            )));
+        // A domain may have been deleted since it was listed.
+        let is_missing = |uuid: &&String| domains.iter().all(|domain| domain.uuid != **uuid);
+        if let Some(problem) = problem
+            && self.uuids(name).await?.iter().filter(is_missing).any(|uuid| uuids.contains(uuid))
+        {
+            return Err(problem);
         }
         Ok(domains)
     }

@@ -42,6 +42,8 @@ const DEFAULT_OPTIONS: [&str; 3] = ["ConnectTimeout=10", "ServerAliveInterval=10
 
 /// What `ssh` prints when it reached a server, and one side did not accept the other.
 const REJECTIONS: [&str; 2] = ["Host key verification failed", "Permission denied ("];
+/// What it prints when it fails before it connects. That says nothing about the machine's power.
+const LOCAL_FAULTS: [&str; 2] = ["No user exists for uid", "command-line"];
 
 pub(super) struct Connection {
     arguments: Vec<String>,
@@ -202,6 +204,9 @@ impl Connection {
             Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             Some(255) if REJECTIONS.iter().any(|text| output.stderr.contains(text)) => {
                 Err(Failure::Other(error(Code::Auth, "failed authentication")))
+            }
+            Some(255) if LOCAL_FAULTS.iter().any(|text| output.stderr.starts_with(text)) => {
+                Err(Failure::Other(error(Code::Unknown, "was not contacted, because ssh failed")))
             }
             Some(255) => Err(Failure::Unreachable(error(Code::Unknown, "is unreachable"))),
             _ => Err(Failure::Other(error(Code::Unknown, "reported an error"))),

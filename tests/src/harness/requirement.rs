@@ -91,6 +91,15 @@ pub fn require_seaweed() -> Option<PathBuf> {
     met("SeaweedFS (`make setup`)", || program.is_some()).then_some(program)?
 }
 
+/// OpenSSH's server, which is fetched if it is not installed, and its client.
+pub fn require_sshd() -> Option<PathBuf> {
+    let installed = Some(PathBuf::from("/usr/sbin/sshd")).filter(|path| path.is_file());
+    let sshd = installed.or_else(|| script("fetch.sh", &["openssh-server", "sshd"]));
+    let has_client = output(Command::new("ssh").arg("-V")).is_ok();
+    met("OpenSSH's client and server (`deploy/setup.sh tests`)", || has_client && sshd.is_some())
+        .then_some(sshd)?
+}
+
 /// Whether skopeo is installed.
 pub fn require_skopeo() -> bool {
     met("skopeo (`deploy/setup.sh tests`)", || output(Command::new("skopeo").arg("--version")).is_ok())

@@ -1,0 +1,29 @@
+//! Machine drivers: what creates, lists and deletes the machines of Auto Scaling groups.
+//!
+//! [`Drivers`] is the operator's configuration file, and a [`Driver`] is one table of it. Each call has a timeout, and its
+//! result is validated. A driver stores nothing in the controller, because any controller may become the leader.
+//! `docs/drivers.md` describes the contract.
+#![forbid(unsafe_code)]
+
+mod backend;
+pub mod bootstrap;
+pub mod check;
+mod child;
+mod config;
+mod contract;
+mod driver;
+pub mod exec;
+mod libvirt;
+mod limits;
+pub mod local;
+mod shape;
+mod ssh;
+mod validate;
+
+pub use config::{ConfigError, Drivers};
+pub use contract::{
+    CLUSTER_TAG, Code, Create, Description, Error, Join, Machine, Notice, Shape, State, feature,
+};
+pub use driver::{Driver, Verb};
+#[doc(hidden)]
+pub use {libvirt::fuzz as fuzz_virsh, ssh::fuzz as fuzz_ssh};
