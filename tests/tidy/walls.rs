@@ -7,15 +7,19 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{Named, named};
 
 /// Which crates of the workspace a crate may depend on. A crate that is not here may not exist.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 9] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 10] = [
     ("proto", &[]),
     ("model", &["berth-proto"]),
     ("process", &[]),
-    ("controller", &["berth-model", "berth-process", "berth-proto"]),
+    ("driver", &["berth-process"]),
+    ("controller", &["berth-driver", "berth-model", "berth-process", "berth-proto"]),
     ("agent", &["berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
-    ("ctl", &["berth-process", "berth-proto"]),
-    ("tests", &["berth-model", "berth-process", "berth-proto", "berth-controller", "berth-agent"]),
+    ("ctl", &["berth-driver", "berth-process", "berth-proto"]),
+    (
+        "tests",
+        &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-controller", "berth-agent"],
+    ),
     ("tests/app", &[]),
 ];
 

@@ -1,0 +1,152 @@
+//! One configured driver. Every call gets its timeout here, and every result is validated here.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::backend::Backend;
+use crate::contract::{Code, Create, Description, Error, Machine, State};
+use crate::validate;
+
+/// A table of the configuration file. Dropping the future of a call kills the programs that the call is running.
+#[derive(Clone)]
+pub struct Driver {
+    pub(crate) name: String,
+    pub(crate) kind: &'static str,
+    pub(crate) is_default: bool,
+    pub(crate) instance_types: BTreeMap<String, String>,
+    pub(crate) timeouts: BTreeMap<Verb, Duration>,
+    pub(crate) backend: Arc<dyn Backend>,
+}
+
+/// The calls of a driver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verb {
+    /// [`Driver::describe`].
+    Describe,
+    /// [`Driver::create`].
+    Create,
+    /// [`Driver::list`].
+    List,
+    /// [`Driver::get`].
+    Get,
+    /// [`Driver::delete`].
+    Delete,
+    /// [`Driver::console`].
+    Console,
+}
+
+// === impl Driver ===
+
+impl Driver {
+    /// The name of its table.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// `local`, `libvirt`, `ssh` or `exec`.
+    pub fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    /// Whether groups use it when they name none.
+    pub fn is_default(&self) -> bool {
+        self.is_default
+    }
+
+    /// Shape names by EC2 instance type.
+    pub fn instance_types(&self) -> &BTreeMap<String, String> {
+        &self.instance_types
+    }
+
+    /// After this time a call fails with [`Code::Unknown`].
+    pub fn timeout(&self, verb: Verb) -> Duration {
+        self.timeouts.get(&verb).copied().unwrap_or(match verb {
+            Verb::Create | Verb::Delete => Duration::from_secs(300),
+            Verb::Describe | Verb::List | Verb::Get | Verb::Console => Duration::from_secs(60),
+        })
+    }
+
+    /// Its shapes, images and features.
+    pub async fn describe(&self) -> Result<Description, Error> {
+        let check = |description| validate::description(&description).map(|()| description);
+        self.call(Verb::Describe, self.backend.describe(), check).await
+    }
+
+    /// Creates a machine, or returns the one that has this token.
+    pub async fn create(&self, request: &Create) -> Result<Machine, Error> {
+        validate::token(&request.token)?;
+        let check = |mut machine: Machine| {
+            if machine.token.is_empty() {
+                machine.token.clone_from(&request.token);
+            }
+            validate::machine(&mut machine)?;
+            let other = format!("it has the token {}, not {}", machine.token, request.token);
+            (machine.token == request.token).then_some(machine).ok_or(other)
+        };
+        let created = self.call(Verb::Create, self.backend.create(request), check).await;
+        // A program may print its request when it fails.
+        created.map_err(|error| match request.join.token.as_str() {
+            "" => error,
+            secret => Error { message: error.message.replace(secret, "***"), ..error },
+        })
+    }
+
+    /// The machines of the installation with this id.
+    pub async fn list(&self, cluster: &str) -> Result<Vec<Machine>, Error> {
+        self.call(Verb::List, self.backend.list(cluster), |all| validate::machines(all, cluster)).await
+    }
+
+    /// One machine. If it does not exist, its state is [`State::Gone`].
+    pub async fn get(&self, id: &str) -> Result<Machine, Error> {
+        let check = |mut machine: Machine| {
+            validate::machine(&mut machine)?;
+            let other = format!("it has the id {}, not {id}", machine.id);
+            (machine.id == id).then_some(machine).ok_or(other)
+        };
+        self.call(Verb::Get, self.backend.get(id), check).await
+    }
+
+    /// Deletes a machine, or what an interrupted `create` left. Repeat it until it returns [`State::Gone`].
+    pub async fn delete(&self, id: Option<&str>, token: &str) -> Result<State, Error> {
+        validate::token(token)?;
+        self.call(Verb::Delete, self.backend.delete(id, token), Ok).await
+    }
+
+    /// The end of a machine's boot log. Empty if the driver has none.
+    pub async fn console(&self, id: Option<&str>, token: &str) -> Result<String, Error> {
+        validate::token(token)?;
+        self.call(Verb::Console, self.backend.console(id, token), |text| Ok(validate::console(&text))).await
+    }
+
+    async fn call<T>(
+        &self,
+        verb: Verb,
+        call: impl Future<Output = Result<T, Error>>,
+        check: impl FnOnce(T) -> Result<T, String>,
+    ) -> Result<T, Error> {
+        let timeout = self.timeout(verb);
+        let invalid = |problem| Error::unknown(format!("the result of {verb} is invalid: {problem}"));
+        let result = match tokio::time::timeout(timeout, call).await {
+            Ok(result) => result.and_then(|value| check(value).map_err(invalid)),
+            Err(_) => Err(Error::new(Code::Unknown, format!("{verb} timed out after {timeout:?}"))),
+        };
+        result.map_err(validate::error)
+    }
+}
+
+impl fmt::Debug for Driver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Driver({}, {})", self.name, self.kind)
+    }
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
