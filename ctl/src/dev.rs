@@ -3,6 +3,7 @@
 
 mod containers;
 mod layout;
+mod machines;
 pub(crate) mod process;
 mod state;
 mod stop;

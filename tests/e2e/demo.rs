@@ -20,7 +20,7 @@ const SEEN_ENOUGH: Duration = Duration::from_secs(3);
 
 /// Only one agent of a host can have the task network, and only these tests use this machine's. A file lock also excludes
 /// other test runs.
-fn lock_task_network() -> File {
+pub(super) fn lock_task_network() -> File {
     let lock = File::create(std::env::temp_dir().join("berth-e2e-task-network.lock")).expect("a lock file");
     lock.lock().expect("the file can be locked");
     lock

@@ -16,6 +16,7 @@ pub mod fleet;
 pub mod hosts;
 pub mod http;
 pub mod log_scan;
+pub mod machines;
 pub mod oci;
 pub mod package;
 pub mod port;

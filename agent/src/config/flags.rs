@@ -1,5 +1,6 @@
 //! The command line and the environment.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -45,6 +46,9 @@ pub struct Flags {
     /// Custom attribute; may be repeated.
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
+    /// JSON object with more attributes, as `berth join --attribute` writes it. Its values override those of --attribute.
+    #[arg(long, value_name = "FILE", value_parser = read_attributes)]
+    attributes_file: Option<BTreeMap<String, String>>,
     /// Map an EFS file system ID to an NFS export; may be repeated. Accepts mount.nfs options, and `protected` to
     /// declare that the connection is already encrypted.
     #[arg(long = "file-system", value_name = "ID=SERVER:/PATH[,OPTION...]", value_parser = parse_file_system)]
@@ -201,6 +205,7 @@ impl Flags {
         config.otlp_endpoint = flags.otlp_endpoint.or(config.otlp_endpoint);
         config.log_json = config.log_json || flags.log_json;
         config.attributes.extend(flags.attributes);
+        config.attributes.extend(flags.attributes_file.unwrap_or_default());
         config.file_systems.extend(flags.file_systems);
         // What cannot be an address stays, and is among the mistakes.
         if let Ok(address) = docker_host::resolve(&config.docker_host, variable) {
@@ -215,6 +220,11 @@ fn parse_attribute(text: &str) -> Result<(String, String), String> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("expected NAME=VALUE".to_owned()),
     }
+}
+
+fn read_attributes(path: &str) -> Result<BTreeMap<String, String>, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    serde_json::from_str(&text).map_err(|error| error.to_string())
 }
 
 fn parse_file_system(text: &str) -> Result<(String, FileSystem), String> {

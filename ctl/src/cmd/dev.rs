@@ -17,8 +17,8 @@ use crate::table::{Cell, Keep, Table};
     args_conflicts_with_subcommands = true,
     after_help = "\
 Starts controllers and agents, waits until they are ready, and switches to the profile `dev`. Running it
-again restarts stopped processes. Ctrl-C stops the processes; containers and state remain until `berth dev
-down`.
+again restarts stopped processes. Ctrl-C stops the processes; containers, machines and state remain until
+`berth dev down`. As root, the cluster has the machine driver `local`, with which `berth capacity` adds hosts.
 
 Examples:
   berth dev
@@ -35,7 +35,7 @@ pub(crate) struct Dev {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Stop the cluster and delete its containers, state and profile
+    /// Stop the cluster and delete its machines, containers, state and profile
     Down(Place),
     /// List the cluster's processes; exits with 5 if one is not running
     Status(Place),
@@ -66,6 +66,9 @@ struct Up {
     /// Docker address, such as unix:///var/run/docker.sock
     #[arg(long, env = "DOCKER_HOST", value_name = "URL")]
     docker_host: Option<String>,
+    /// Do not configure the machine driver `local`, which adds a network interface and firewall rules
+    #[arg(long)]
+    no_driver: bool,
     /// Run in the background once the cluster is ready
     #[arg(short, long)]
     detach: bool,
@@ -128,6 +131,7 @@ impl Up {
             zones: self.zones,
             runtime: self.runtime,
             docker_host: self.docker_host.filter(|host| !host.is_empty()),
+            no_driver: self.no_driver,
         };
         let mut begun = Vec::new();
         let started = tokio::select! {
@@ -158,8 +162,8 @@ impl Up {
         let ended = watch(&state, &dir).await;
         dev::stop_processes(&mut state, &dir, |_| true).await?;
         context.output.note(
-            "Stopped. Containers keep running: `berth dev` adopts them again, `berth dev down` removes \
-             everything.",
+            "Stopped. Containers and machines keep running: `berth dev` adopts them again, `berth dev down` \
+             removes everything.",
         );
         match ended {
             Some(failure) => Err(failure),
@@ -232,7 +236,7 @@ fn table(shown: &[Shown<'_>]) -> Table {
     for Shown { member, running, log_file } in shown {
         let zone = match &member.kind {
             Kind::Agent { zone, .. } => zone.as_str(),
-            Kind::Controller { .. } | Kind::Proxy => "",
+            Kind::Controller { .. } | Kind::Proxy | Kind::Router => "",
         };
         let pid = member.pid.filter(|_| *running).map(|pid| pid.to_string());
         table.row([

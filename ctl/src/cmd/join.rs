@@ -2,6 +2,7 @@
 //!
 //! Every step can be repeated. The keys are on disk before the request is sent, and the controllers recognise a host by them.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::context::Context;
 use crate::failure::{Exit, Failure, OrUsage as _};
-use crate::profile::{Connection, normalise};
+use crate::profile::{Connection, normalise, write_private};
 use crate::time::parse_duration;
 
 mod environment;
@@ -26,6 +27,7 @@ use environment::Environment;
 use services::{CONFIG_DIR, Services, Start};
 
 const SEED_FILE: &str = "host-seed.json";
+const ATTRIBUTES_FILE: &str = "attributes.json";
 
 /// The shortest and the longest time between two polls. Each is an event in the audit trail.
 const POLL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
@@ -55,11 +57,14 @@ pub(crate) struct Join {
     /// The name under which the host appears [default: the system's host name]
     #[arg(long, value_name = "NAME")]
     host_name: Option<String>,
+    /// An attribute of the container instance; repeatable. Replaces the attributes of an earlier join
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
+    attributes: Vec<(String, String)>,
     /// Do not set up a proxy
     #[arg(long)]
     no_proxy: bool,
     /// Do not set up an agent, for a host that only runs a proxy
-    #[arg(long, conflicts_with_all = ["no_proxy", "zone", "agent_flags"])]
+    #[arg(long, conflicts_with_all = ["no_proxy", "zone", "attributes", "agent_flags"])]
     no_agent: bool,
     /// A flag for berth-proxy; repeatable
     #[arg(long = "proxy-flag", allow_hyphen_values = true, value_name = "--NAME=VALUE")]
@@ -91,6 +96,11 @@ impl Join {
         let (client, request) = (self.client(context)?, self.request(&services, &agent)?);
         agent.add(&self.agent_flags)?;
         agent.set("--zone", self.zone.as_deref())?;
+        let attributes_file = (!self.attributes.is_empty()).then(|| services.config_file(ATTRIBUTES_FILE));
+        agent.set(
+            "--attributes-file",
+            attributes_file.as_ref().map(|file| file.to_string_lossy()).as_deref(),
+        )?;
         proxy.add(&self.proxy_flags)?;
         for environment in [&mut agent, &mut proxy] {
             environment.set("--controllers", Some(&self.endpoints()?.join(",")))?;
@@ -106,6 +116,12 @@ impl Join {
                 host.host_id
             ))
             .hint("revoke it, and join with a token that was created without --no-proxy"));
+        }
+        // An environment file cannot hold the spaces and backslashes that ECS allows in a value.
+        if let Some(file) = &attributes_file {
+            let attributes: BTreeMap<_, _> = self.attributes.iter().cloned().collect();
+            let text = serde_json::json!(attributes).to_string();
+            write_private(file, &text).or_usage(|| format!("writing {}", file.display()))?;
         }
         let components = [
             (!self.no_agent).then_some((Component::Agent, agent)),
@@ -223,6 +239,12 @@ impl Join {
             }
         }
     }
+}
+
+fn parse_attribute(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) =
+        text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 /// The client's own hints are about profiles and access keys, which a join does not use.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use berth_process::identity::{AGENT_FILE, CONTROLLER_FILE, PROXY_FILE};
 
+use super::machines::DRIVERS_FILE;
 use super::state::{Kind, Member, State};
 use crate::failure::Failure;
 use crate::profile::DEFAULT_PORT;
@@ -16,6 +17,7 @@ pub(crate) struct Wanted {
     pub(crate) zones: Vec<String>,
     pub(crate) runtime: Option<String>,
     pub(crate) docker_host: Option<String>,
+    pub(crate) no_driver: bool,
 }
 
 /// What the host has.
@@ -27,6 +29,9 @@ pub(crate) struct Host {
 
 /// The program of the proxy. One who installed the others alone has a cluster without load balancers.
 pub(super) const PROXY: &str = "berth-proxy";
+
+/// The ECS cluster of [`Kind::Router`].
+pub(super) const ROUTER_CLUSTER: &str = "dev-router";
 
 /// For load balancers whose port another one has. This machine has all of 127.0.0.0/8.
 const ADDRESSES: &str = "127.1.0.0/24";
@@ -100,7 +105,7 @@ pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> 
         .agents()
         .filter_map(|agent| match &agent.kind {
             Kind::Agent { zone, .. } => Some(zone),
-            Kind::Controller { .. } | Kind::Proxy => None,
+            Kind::Controller { .. } | Kind::Proxy | Kind::Router => None,
         })
         .collect();
     let other_zone = wanted.zones.iter().zip(&zones).find(|(asked, has)| asked != *has);
@@ -110,6 +115,9 @@ pub(super) fn check_same(state: &State, wanted: &Wanted) -> Result<(), Failure> 
         .or_else(|| {
             let asked = wanted.runtime.as_ref().filter(|runtime| **runtime != state.runtime)?;
             Some(format!("its runtime is {}, not {asked}", state.runtime))
+        })
+        .or_else(|| {
+            state.machine_subnet.filter(|_| wanted.no_driver).map(|_| "it has a machine driver".to_owned())
         });
     match difference {
         Some(difference) => Err(Failure::usage(format!("a dev cluster already exists, and {difference}"))
@@ -145,6 +153,7 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
             pairs.push(("--ops-listen", format!("127.0.0.1:{ops_port}")));
             pairs.push(("--aws-listen", format!("127.0.0.1:{aws_port}")));
             pairs.push(("--traffic-addresses", ADDRESSES.to_owned()));
+            pairs.extend(state.machine_subnet.map(|_| ("--drivers", path(&dir.join(DRIVERS_FILE)))));
             let endpoints = state.endpoints();
             let mut arguments = common(CONTROLLER_FILE);
             if endpoints.first() == Some(&address) {
@@ -156,14 +165,20 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
             arguments.extend(flat(pairs));
             ("berth-controller", arguments)
         }
-        Kind::Agent { zone, cpu_units, memory_mib } => {
+        Kind::Agent { .. } | Kind::Router => {
             pairs.push(("--controllers", state.endpoints().join(",")));
-            pairs.push(("--zone", zone.clone()));
-            pairs.push(("--host-name", member.name.clone()));
-            pairs.push(("--cpu-units", cpu_units.to_string()));
-            pairs.push(("--memory-mib", memory_mib.to_string()));
+            if let Kind::Agent { zone, cpu_units, memory_mib } = &member.kind {
+                pairs.push(("--zone", zone.clone()));
+                pairs.push(("--host-name", member.name.clone()));
+                pairs.push(("--cpu-units", cpu_units.to_string()));
+                pairs.push(("--memory-mib", memory_mib.to_string()));
+            } else {
+                pairs.push(("--cluster", ROUTER_CLUSTER.to_owned()));
+                pairs.push(("--host-name", member.name.clone()));
+            }
             pairs.push(("--runtime", state.runtime.clone()));
             pairs.push(("--ops-listen", "127.0.0.1:0".to_owned()));
+            pairs.extend(state.machine_subnet.map(|subnet| ("--address", subnet.gateway().to_string())));
             if let Some(host) = &state.docker_host {
                 pairs.push(("--docker-host", host.clone()));
             }

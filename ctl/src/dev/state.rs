@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use berth_driver::local::Subnet;
 use serde::{Deserialize, Serialize};
 
 use super::process;
@@ -23,6 +24,9 @@ pub(crate) struct State {
     /// Ids of the container instances that were seen: their containers are this cluster's.
     #[serde(default)]
     pub(crate) instance_ids: Vec<String>,
+    /// The subnet of the `local` driver, if the cluster has one.
+    #[serde(default)]
+    pub(crate) machine_subnet: Option<Subnet>,
 }
 
 /// One process.
@@ -53,6 +57,9 @@ pub(crate) enum Kind {
     Agent { zone: String, cpu_units: u64, memory_mib: u64 },
     /// Brings requests to services.
     Proxy,
+    /// For a cluster without agents: an agent in an ECS cluster of its own, which gives the proxy its routes to the awsvpc tasks
+    /// of machines.
+    Router,
 }
 
 // === impl State ===
@@ -91,7 +98,8 @@ impl State {
 
     /// Adds the container instances that the agents have named themselves, and others that are known.
     pub(crate) fn learn_instances(&mut self, dir: &Path, others: impl IntoIterator<Item = String>) {
-        let own: Vec<String> = self.agents().flat_map(|agent| instances_of(&agent.ready_file(dir))).collect();
+        let own: Vec<String> =
+            self.members.iter().flat_map(|member| instances_of(&member.ready_file(dir))).collect();
         self.instance_ids.extend(own);
         self.instance_ids.extend(others);
         self.instance_ids.sort();
@@ -122,7 +130,7 @@ impl Member {
     pub(crate) fn address(&self) -> Option<String> {
         match self.kind {
             Kind::Controller { port, .. } => Some(format!("127.0.0.1:{port}")),
-            Kind::Agent { .. } | Kind::Proxy => None,
+            Kind::Agent { .. } | Kind::Proxy | Kind::Router => None,
         }
     }
 

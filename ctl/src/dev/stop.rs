@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::state::{Kind, Member, State};
-use super::{containers, layout, process, up};
+use super::{containers, layout, machines, process, up};
 use crate::api;
 use crate::context::Context;
 use crate::failure::{Failure, OrUsage as _};
@@ -40,7 +40,7 @@ pub(crate) async fn stop_processes(
     state.store(dir)
 }
 
-/// Removes everything: processes, containers, state and profile.
+/// Removes everything: processes, machines, containers, state and profile.
 pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     let Some(mut state) = State::load(dir)? else {
         context.output.note("There is no dev cluster here: nothing to do.");
@@ -49,7 +49,11 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     let mut progress = Progress::start(&context.output, "stopping the processes");
     learn_instances(&mut state, dir).await;
     stop_processes(&mut state, dir, |_| true).await?;
-    let mut removed = 0;
+    let (mut removed, mut deleted) = (0, 0);
+    if let Some(subnet) = state.machine_subnet {
+        progress.update("deleting the machines");
+        deleted = machines::remove(subnet, dir).await?;
+    }
     if state.runtime == "docker" && !state.instance_ids.is_empty() {
         progress.update("removing the containers");
         match containers::remove(&state.instance_ids, state.docker_host.as_deref()) {
@@ -60,9 +64,11 @@ pub(crate) async fn down(context: &Context, dir: &Path) -> Result<(), Failure> {
     }
     remove_files(&state, dir)?;
     give_back_profile(context, &state)?;
-    progress.done(&match removed {
-        0 => "removed the dev cluster".to_owned(),
-        _ => format!("removed the dev cluster and {}", layout::counted(removed, "container")),
+    progress.done(&match (layout::counted(deleted, "machine"), layout::counted(removed, "container")) {
+        _ if deleted + removed == 0 => "removed the dev cluster".to_owned(),
+        (_, containers) if deleted == 0 => format!("removed the dev cluster and {containers}"),
+        (machines, _) if removed == 0 => format!("removed the dev cluster and {machines}"),
+        (machines, containers) => format!("removed the dev cluster, {machines} and {containers}"),
     });
     Ok(())
 }
@@ -94,7 +100,7 @@ fn remove_files(state: &State, dir: &Path) -> Result<(), Failure> {
         gone(std::fs::remove_file(member.log_file(dir)))?;
         gone(std::fs::remove_file(member.ready_file(dir)))?;
     }
-    for file in ["controller.json", "agent.json", "admin.json", "ca.pem", "state.json"] {
+    for file in ["controller.json", "agent.json", "proxy.json", "admin.json", "ca.pem", "state.json"] {
         gone(std::fs::remove_file(dir.join(file)))?;
     }
     // Not empty: then it holds something that is not ours.

@@ -7,11 +7,13 @@ use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::{ADMIN_FILE, ClusterIdentity};
 use berth_proto::admin::v1::ListControllersRequest;
+use berth_proto::capacity::v1::DescribeMachineDriversRequest;
+use berth_proto::ecs::v1::CreateClusterRequest;
 use tokio::time::Instant;
 
 use super::layout::{self, Host, Wanted};
-use super::process;
 use super::state::{Kind, Member, State};
+use super::{machines, process};
 use crate::api;
 use crate::client::Client;
 use crate::context::{Context, Session};
@@ -25,6 +27,9 @@ pub(crate) const PROFILE: &str = "dev";
 
 /// Longer than a start takes on a slow and busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the leader may take to describe the machine driver.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often a start is looked at.
 const POLL: Duration = Duration::from_millis(50);
@@ -50,6 +55,17 @@ pub(crate) async fn up(
             if process::find(layout::PROXY).is_ok() {
                 state.members.push(Member { name: "proxy".to_owned(), kind: Kind::Proxy, pid: None });
             }
+            if !wanted.no_driver {
+                match machines::choose_subnet(&state, dir).await {
+                    Ok(subnet) => state.machine_subnet = Some(subnet),
+                    Err(reason) => {
+                        context.output.note(&format!("This cluster cannot add machines: {reason}."))
+                    }
+                }
+            }
+            if state.machine_subnet.is_some() && state.agents().count() == 0 {
+                state.members.push(Member { name: "router".to_owned(), kind: Kind::Router, pid: None });
+            }
             state
         }
     };
@@ -57,6 +73,9 @@ pub(crate) async fn up(
         .or_usage(|| "generating the keys".to_owned())?;
     identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
     state.store(dir)?;
+    if let Some(subnet) = state.machine_subnet {
+        machines::prepare(subnet, dir).await?;
+    }
     let mut progress = Progress::start(&context.output, "starting");
     for index in 0..state.members.len() {
         if !state.members[index].is_running(dir) {
@@ -67,6 +86,9 @@ pub(crate) async fn up(
     }
     let session = session(&state, dir)?;
     works(&session, &state, dir, &mut progress).await?;
+    if state.machine_subnet.is_some() {
+        await_drivers(&session).await?;
+    }
     let instances = api::instance_arns(&session, None).await?;
     state.learn_instances(dir, instances.iter().map(|arn| short(arn).to_owned()));
     take_profile(context, &mut state, dir)?;
@@ -104,6 +126,10 @@ fn take_profile(context: &Context, state: &mut State, dir: &Path) -> Result<(), 
 
 async fn start(state: &mut State, index: usize, dir: &Path) -> Result<(), Failure> {
     let member = state.members[index].clone();
+    if member.kind == Kind::Router {
+        let cluster_name = Some(layout::ROUTER_CLUSTER.to_owned());
+        session(state, dir)?.client.call(CreateClusterRequest { cluster_name, ..Default::default() }).await?;
+    }
     let (binary, arguments) = layout::command(state, &member, dir);
     let binary = process::find(binary)?;
     let data_dir = member.data_dir(dir);
@@ -175,6 +201,19 @@ async fn works(session: &Session, state: &State, dir: &Path, progress: &mut Prog
     }
 }
 
+/// A group can be created once the leader has described the driver. The cluster also works without that.
+async fn await_drivers(session: &Session) -> Result<(), Failure> {
+    let deadline = Instant::now() + DRIVER_TIMEOUT;
+    while Instant::now() < deadline {
+        let drivers = session.client.call(DescribeMachineDriversRequest {}).await?.drivers;
+        if drivers.iter().any(|driver| !driver.shapes.is_empty()) {
+            break;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
 async fn connected(session: &Session) -> Result<usize, Failure> {
     let arns = api::instance_arns(session, None).await?;
     let instances = api::instances(session, &arns).await?.container_instances;
@@ -186,14 +225,14 @@ fn summary(state: &State) -> String {
         .agents()
         .filter_map(|agent| match &agent.kind {
             Kind::Agent { zone, .. } => Some(zone.as_str()),
-            Kind::Controller { .. } | Kind::Proxy => None,
+            Kind::Controller { .. } | Kind::Proxy | Kind::Router => None,
         })
         .collect();
+    let zones = if zones.is_empty() { String::new() } else { format!(" in zones {}", zones.join(", ")) };
     format!(
-        "{} at {}, {} in zones {}",
+        "{} at {}, {}{zones}",
         layout::counted(state.controllers().count(), "controller"),
         state.endpoints().join(", "),
         layout::counted(state.agents().count(), "agent"),
-        zones.join(", ")
     )
 }

@@ -12,6 +12,7 @@ use berth_process::token::Signer;
 use berth_proto::acm::v1::certificates_client::CertificatesClient;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{Controller, ListControllersRequest};
+use berth_proto::capacity::v1::capacity_client::CapacityClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
@@ -60,6 +61,8 @@ pub struct Api {
     pub task_sets: TaskSetsClient<Signed>,
     /// Capacity providers.
     pub capacity_providers: CapacityProvidersClient<Signed>,
+    /// Machine drivers and groups.
+    pub capacity: CapacityClient<Signed>,
     /// Load balancers.
     pub load_balancers: LoadBalancersClient<Signed>,
     /// Their ports.
@@ -107,6 +110,7 @@ impl Api {
             service_deployments: ServiceDeploymentsClient::with_interceptor(channel.clone(), signer.clone()),
             task_sets: TaskSetsClient::with_interceptor(channel.clone(), signer.clone()),
             capacity_providers: CapacityProvidersClient::with_interceptor(channel.clone(), signer.clone()),
+            capacity: CapacityClient::with_interceptor(channel.clone(), signer.clone()),
             load_balancers: LoadBalancersClient::with_interceptor(channel.clone(), signer.clone()),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),

@@ -9,6 +9,7 @@ mod builder;
 mod called;
 mod control;
 mod deploy;
+mod driven;
 mod joined;
 mod named;
 mod observe;
@@ -325,6 +326,9 @@ impl Drop for Fleet {
         if !self.finished && std::thread::panicking() {
             for daemon in self.daemons() {
                 eprintln!("--- the end of the log of {} ---\n{}", daemon.name(), daemon.log_tail());
+            }
+            for log in super::machines::logs(&self.dir) {
+                eprintln!("--- the end of {} ---\n{}", log.display(), log_scan::tail(&log, 15));
             }
         }
     }

@@ -123,7 +123,10 @@ impl Slot {
 
     /// Takes away whatever is on the machine under this slot's number.
     pub fn sweep(&self) {
+        // Twice, because a driver's call may start a machine while the first pass runs.
         kill_users_of(&self.dir);
+        kill_users_of(&self.dir);
+        super::machines::sweep(&self.dir);
         for file in INSTANCES_FILES {
             let instances = std::fs::read_to_string(self.dir.join(file)).unwrap_or_default();
             for instance in instances.lines() {

@@ -65,6 +65,10 @@ impl Services {
         self.start != Start::None
     }
 
+    pub(super) fn config_file(&self, name: &str) -> PathBuf {
+        self.config_dir.join(name)
+    }
+
     pub(super) fn identity(&self, component: Component) -> PathBuf {
         self.config_dir.join(format!("{}.json", component.name()))
     }

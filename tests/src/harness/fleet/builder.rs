@@ -15,7 +15,7 @@ use crate::harness::hosts::{Hosts, Kind, Quotas};
 use crate::harness::slot::{Slot, Turn, turn};
 use crate::harness::wait::try_until;
 use crate::harness::watchdog::LIMIT;
-use crate::harness::{binary, command, control_groups};
+use crate::harness::{binary, command, control_groups, machines};
 
 const REGISTER_DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER_PORT: u16 = 7400;
@@ -41,6 +41,8 @@ pub struct Builder {
     spare_agent_flags: Vec<String>,
     limit: Duration,
     stored: Option<PathBuf>,
+    driver: Option<machines::Kind>,
+    driver_settings: Vec<String>,
 }
 
 // === impl Builder ===
@@ -61,6 +63,8 @@ impl Default for Builder {
             spare_agent_flags: Vec::new(),
             limit: LIMIT,
             stored: None,
+            driver: None,
+            driver_settings: Vec::new(),
         }
     }
 }
@@ -136,6 +140,27 @@ impl Builder {
         self
     }
 
+    /// The controllers have the driver `local`. They must be on loopback.
+    #[must_use]
+    pub fn local_driver(mut self) -> Self {
+        self.driver = Some(machines::Kind::Local);
+        self
+    }
+
+    /// The controllers have the driver `test`: see [`Fleet::test_driver`].
+    #[must_use]
+    pub fn test_driver(mut self) -> Self {
+        self.driver = Some(machines::Kind::Test);
+        self
+    }
+
+    /// One more line of the driver's table: `timeouts.create = "2s"`.
+    #[must_use]
+    pub fn driver_setting(mut self, line: &str) -> Self {
+        self.driver_settings.push(line.to_owned());
+        self
+    }
+
     /// One more flag for every controller: `--task-healthy-after 1s`.
     #[must_use]
     pub fn controller_flag(mut self, flag: &str) -> Self {
@@ -175,19 +200,27 @@ impl Builder {
     ///
     /// # Panics
     /// When something does not come up; the logs of what did are printed.
-    pub async fn start(self) -> Fleet {
+    pub async fn start(mut self) -> Fleet {
         let turn = turn().await;
         let mut fleet = self.prepare(turn).await.expect("prepare the fleet");
         if let Err(error) = bring_up(&mut fleet, self.controllers, self.agents).await {
             panic!("the fleet does not come up: {error:#}");
         }
+        if self.driver.is_some() {
+            let known = try_until(REGISTER_DEADLINE, async || fleet.knows_its_driver().await).await;
+            known.expect("the leader describes the driver");
+        }
         fleet
     }
 
     /// Everything but the processes.
-    async fn prepare(&self, turn: Turn) -> Result<Fleet> {
+    async fn prepare(&mut self, turn: Turn) -> Result<Fleet> {
         let slot = Slot::take_for(self.limit)?;
         let dir = slot.dir().to_owned();
+        if let Some(kind) = self.driver {
+            let file = machines::configure(&slot, kind, &self.driver_settings)?;
+            self.controller_flags.extend(["--drivers".to_owned(), path(&file)]);
+        }
         let hosts = match self.on_hosts {
             true => Some(Hosts::start(&slot, &self.engines(), self.host_kind).await?),
             false => None,

@@ -1,0 +1,76 @@
+//! The `local` machine driver of a dev cluster.
+//!
+//! Its network exists as long as the cluster does, because the cluster's own agents register with their address in it. The
+//! proxies of the machines could not reach their tasks at 127.0.0.1.
+
+use std::path::{Path, PathBuf};
+
+use berth_driver::Code;
+use berth_driver::local::{self, Subnet};
+
+use super::state::State;
+use crate::failure::{Failure, OrUsage as _};
+use crate::profile::write_private;
+
+pub(super) const DRIVERS_FILE: &str = "drivers.toml";
+
+/// How many subnets are tried.
+const SUBNETS: u8 = 200;
+
+/// Creates the network of a new cluster. The error says why it has no driver.
+pub(super) async fn choose_subnet(state: &State, dir: &Path) -> Result<Subnet, String> {
+    if state.runtime != "docker" {
+        return Err("the local driver needs --runtime docker".to_owned());
+    }
+    if dir.starts_with("/run") || dir.starts_with("/var/run") {
+        return Err("the local driver needs a --dir outside /run".to_owned());
+    }
+    local::check_requirements().await?;
+    for subnet in (0..SUBNETS).map(Subnet::numbered) {
+        match local::pin_network(&directory(dir), subnet).await {
+            Ok(()) => return Ok(subnet),
+            Err(error) if error.code == Code::Conflict => {}
+            Err(error) => {
+                let _ = local::remove_all(&directory(dir), subnet).await;
+                return Err(error.message);
+            }
+        }
+    }
+    Err("the local driver needs a free subnet in 10.251.0.0/16".to_owned())
+}
+
+/// Restores the network, which a reboot removes, and writes the configuration unless it exists.
+pub(super) async fn prepare(subnet: Subnet, dir: &Path) -> Result<(), Failure> {
+    let pinned = local::pin_network(&directory(dir), subnet).await;
+    pinned.or_usage(|| "creating the network of the local driver".to_owned())?;
+    let file = dir.join(DRIVERS_FILE);
+    if file.exists() {
+        return Ok(());
+    }
+    write_private(&file, &configuration(subnet)).or_usage(|| format!("writing {}", file.display()))
+}
+
+/// Returns the number of deleted machines. The controllers must have stopped, or they would create new ones.
+pub(super) async fn remove(subnet: Subnet, dir: &Path) -> Result<usize, Failure> {
+    let removed = local::remove_all(&directory(dir), subnet).await;
+    let count = removed.or_usage(|| "deleting the machines".to_owned())?;
+    let _ = std::fs::remove_file(dir.join(DRIVERS_FILE));
+    Ok(count)
+}
+
+fn directory(dir: &Path) -> PathBuf {
+    dir.join("machines")
+}
+
+fn configuration(subnet: Subnet) -> String {
+    format!(
+        r#"# The controllers read this file when they start. Do not change directory and subnet.
+[local]
+kind = "local"
+directory = "machines"
+subnet = "{subnet}"
+# Each new machine gets the images of this computer that match these patterns.
+preload_images = ["berth-app"]
+"#
+    )
+}

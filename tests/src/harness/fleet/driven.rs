@@ -1,0 +1,40 @@
+//! Fleets whose controllers have a machine driver.
+
+use anyhow::{Result, ensure};
+use berth_proto::capacity::v1::DescribeMachineDriversRequest;
+
+use super::Fleet;
+use crate::harness::machines::{self, LocalMachine, TestDriver};
+
+// === impl Fleet ===
+
+impl Fleet {
+    /// The driver of a fleet that was built with [`Builder::test_driver`](super::Builder::test_driver).
+    #[must_use]
+    pub fn test_driver(&self) -> TestDriver {
+        TestDriver::of(&self.dir)
+    }
+
+    /// The machines of a fleet that was built with [`Builder::local_driver`](super::Builder::local_driver).
+    #[must_use]
+    pub fn local_machines(&self) -> Vec<LocalMachine> {
+        machines::local_machines(&self.dir)
+    }
+
+    /// Kills all processes of a machine of the `local` driver.
+    ///
+    /// # Panics
+    /// When it has never started.
+    pub fn power_off_machine(&self, token: &str) {
+        machines::power_off(&self.dir, token).expect("the machine has started");
+    }
+
+    /// Groups can be created only after the leader has recorded the driver's shapes.
+    pub(super) async fn knows_its_driver(&self) -> Result<()> {
+        let described =
+            self.api().capacity.describe_machine_drivers(DescribeMachineDriversRequest {}).await?;
+        let drivers = described.into_inner().drivers;
+        ensure!(drivers.iter().any(|driver| !driver.shapes.is_empty()), "no driver has shapes: {drivers:?}");
+        Ok(())
+    }
+}
