@@ -1,7 +1,7 @@
 # The ways into this repository. `make` alone lists them.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test vm upgrade package lint fmt doc reference bench soak fuzz proto-lock
+.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak fuzz proto-lock
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
@@ -32,6 +32,9 @@ test: ## formatting, lints and all tests
 
 vm: build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
+
+compat: build images ## run OpenTofu with the AWS provider against `berth dev`; needs root
+	@tests/compat/capacity.sh
 
 upgrade: build ## rolling upgrades from formats 1 and 2, while a client writes
 	@tests/upgrade.sh 4e39740

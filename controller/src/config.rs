@@ -156,6 +156,9 @@ pub struct Args {
     /// Maximum disk space for the audit trail on this controller [default: 1024].
     #[arg(long, value_name = "MIB")]
     audit_mib: Option<u64>,
+    /// TOML file that configures the machine drivers of Auto Scaling groups. Must be the same on all controllers.
+    #[arg(long, env = "BERTH_DRIVERS", value_name = "FILE")]
+    drivers: Option<PathBuf>,
     #[command(flatten)]
     blob: blobs::Args,
     /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
@@ -266,6 +269,8 @@ pub struct Config {
     pub log_archive_mib: u64,
     /// The same for the audit trail.
     pub audit_mib: u64,
+    /// The file that configures machine drivers.
+    pub drivers: Option<PathBuf>,
     /// What to log.
     pub log: String,
     /// Log as JSON.
@@ -346,6 +351,7 @@ impl Default for Config {
             snapshot_mib: LOG_MIB_BEFORE_SNAPSHOT,
             log_archive_mib: LOG_ARCHIVE_MIB,
             audit_mib: AUDIT_MIB,
+            drivers: None,
             // openraft tells every attempt. What matters is told where it is known: `raft::peers` and `raft::leadership`.
             log: "info,openraft=off,fjall=warn,lsm_tree=warn".into(),
             log_json: false,
@@ -434,6 +440,7 @@ impl Args {
             snapshot_mib: self.snapshot_mib.unwrap_or(file.snapshot_mib),
             log_archive_mib: self.log_archive_mib.unwrap_or(file.log_archive_mib),
             audit_mib: self.audit_mib.unwrap_or(file.audit_mib),
+            drivers: self.drivers.or(file.drivers),
             log: self.log.unwrap_or(file.log),
             log_json: self.log_json || file.log_json,
             otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),

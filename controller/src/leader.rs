@@ -18,7 +18,7 @@ use crate::services;
 use crate::services::acm::acme::Issuer;
 use crate::services::cloudwatch::alarm_action;
 use crate::services::ecs::webhook;
-use crate::services::{ecr, host, volume};
+use crate::services::{autoscaling, ecr, host, volume};
 
 /// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);
@@ -30,14 +30,14 @@ const RETRY: Duration = Duration::from_millis(50);
 pub type Current = Arc<watch::Sender<Option<Reconcilers>>>;
 
 /// The background jobs of services.
-pub(crate) type Workers = (volume::Worker, host::Worker, ecr::Worker);
+pub(crate) type Workers = (volume::Worker, host::Worker, ecr::Worker, autoscaling::Worker);
 
 /// Leads whenever it is this controller's turn, until the consensus ends.
 pub(crate) async fn run(
     consensus: Consensus,
     context: Context,
     begin: impl Fn() + Send + Sync,
-    (web, issuer, (volumes, keys, images)): (Web, Option<Issuer>, Workers),
+    (web, issuer, (volumes, keys, images, machines)): (Web, Option<Issuer>, Workers),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -69,6 +69,7 @@ pub(crate) async fn run(
         epoch.spawn("volumes", OnError::Shutdown, volumes.clone().run(epoch.clone()));
         epoch.spawn("key rotation", OnError::Shutdown, keys.clone().run(epoch.clone()));
         epoch.spawn("image garbage collection", OnError::Shutdown, images.clone().collect(epoch.clone()));
+        epoch.spawn("machine drivers", OnError::Shutdown, machines.clone().run(epoch.clone()));
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);

@@ -13,6 +13,8 @@ pub mod acm;
 mod admin;
 mod application_autoscaling;
 mod audit;
+pub(crate) mod autoscaling;
+mod capacity;
 mod cloudtrail;
 pub mod cloudwatch;
 mod codedeploy;
@@ -39,10 +41,12 @@ pub(crate) static ALL: &[&Definition] = &[
     &elbv2::definition::SERVICE,
     &application_autoscaling::definition::SERVICE,
     &cloudwatch::definition::SERVICE,
+    &autoscaling::definition::SERVICE,
     &scheduling::definition::SERVICE,
     &admin::definition::SERVICE,
     &acm::definition::SERVICE,
     &audit::definition::SERVICE,
+    &capacity::definition::SERVICE,
     &cloudtrail::definition::SERVICE,
     &codedeploy::definition::SERVICE,
     &ec2::definition::SERVICE,

@@ -87,6 +87,9 @@ pub enum Error {
     /// The blob store cannot be used.
     #[error(transparent)]
     Blobs(#[from] blobs::StartError),
+    /// The file of machine drivers cannot be used.
+    #[error(transparent)]
+    Drivers(#[from] berth_driver::ConfigError),
     /// The API cannot be served.
     #[error(transparent)]
     Api(#[from] api::Error),

@@ -43,4 +43,6 @@ pub enum Change {
     History,
     /// A repository or one of its images changed.
     Repository(String),
+    /// An Auto Scaling group or one of its machines changed. The name is empty for a machine driver.
+    Group(String),
 }

@@ -227,6 +227,12 @@ pub enum Command {
     Ecr(Box<crate::ecr::Command>),
     /// Changes buckets and objects.
     S3(Box<crate::s3::Command>),
+    /// Changes Auto Scaling groups and their machines.
+    Asg(Box<crate::autoscaling::Command>),
+    /// Changes launch templates.
+    LaunchTemplate(Box<crate::ec2::launch_template::Command>),
+    /// Changes managed daemons.
+    Daemon(Box<crate::ecs::daemon::Command>),
 }
 
 /// A command for a region.
@@ -247,6 +253,12 @@ pub struct Bootstrap {
     pub scope: Scope,
     /// The first keys.
     pub keys: Vec<AccessKey>,
+}
+
+impl From<crate::autoscaling::Command> for Command {
+    fn from(command: crate::autoscaling::Command) -> Self {
+        Self::Asg(Box::new(command))
+    }
 }
 
 // === impl Command ===
@@ -273,6 +285,7 @@ impl Command {
                 | Self::Access(_)
                 | Self::InRegion(_)
         ) || matches!(self, Self::Host(command) if command.is_of_deployment())
+            || matches!(self, Self::Asg(command) if command.is_of_deployment())
     }
 }
 

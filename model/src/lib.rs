@@ -18,6 +18,7 @@ pub mod access;
 pub mod acm;
 pub mod application_autoscaling;
 pub mod apply;
+pub mod autoscaling;
 pub mod blob;
 pub mod change;
 pub mod cloudwatch;

@@ -149,6 +149,16 @@ pub mod host {
     version!(v1, "berth.host.v1");
 }
 
+/// The EC2 Auto Scaling API.
+pub mod asg {
+    version!(v1, "berth.asg.v1");
+}
+
+/// Groups, machines and drivers, as Berth shows them.
+pub mod capacity {
+    version!(v1, "berth.capacity.v1");
+}
+
 /// Persistent volumes.
 pub mod volume {
     version!(v1, "berth.volume.v1");

@@ -6,18 +6,7 @@ use std::path::Path;
 use prost_reflect::DescriptorPool;
 
 /// Operations that never have anything to answer yet: see their handlers.
-const NEVER_ANSWERED: [&str; 10] = [
-    "CreateDaemon",
-    "DeleteDaemon",
-    "DeleteDaemonTaskDefinition",
-    "DescribeDaemon",
-    "DescribeDaemonTaskDefinition",
-    "ListDaemonDeployments",
-    "RegisterDaemonTaskDefinition",
-    "SubmitAttachmentStateChanges",
-    "UpdateContainerAgent",
-    "UpdateDaemon",
-];
+const NEVER_ANSWERED: [&str; 2] = ["SubmitAttachmentStateChanges", "UpdateContainerAgent"];
 
 fn golden(suffix: &str) -> BTreeSet<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/golden");

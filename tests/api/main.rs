@@ -9,6 +9,7 @@
 mod access;
 mod acme;
 mod audit;
+mod autoscaling;
 mod clients;
 mod coverage;
 mod errors;
@@ -301,6 +302,11 @@ async fn what_aws_shows_of_its_replies_is_in_ours() {
 #[tokio::test(flavor = "multi_thread")]
 async fn ecs_deploy_deploys_scales_and_runs() {
     run("deploy_tool.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn boto3_deploys_and_rolls_back_a_managed_daemon() {
+    run("daemons.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

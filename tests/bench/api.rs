@@ -55,7 +55,7 @@ pub(crate) async fn measure() {
     let list = ecs::ListTasksRequest { max_results: Some(1), ..ecs::ListTasksRequest::default() };
     let listed = fleet.api().tasks.list_tasks(list).await.expect("list tasks").into_inner();
     let arn = listed.task_arns.first().expect("there are tasks").clone();
-    grpc(&fleet, &arn).await;
+    Box::pin(grpc(&fleet, &arn)).await;
     aws(&fleet, &arn).await;
 }
 

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod capacity;
 mod deployments;
 mod failover;
 mod footprint;
@@ -37,6 +38,9 @@ async fn main() {
     }
     if is_wanted("placement") {
         placement::measure().await;
+    }
+    if is_wanted("capacity") {
+        capacity::measure().await;
     }
     if is_wanted("metrics") {
         metrics::measure().await;

@@ -107,6 +107,11 @@ impl Handlers {
         &self.0
     }
 
+    /// The machine drivers, which all regions share.
+    pub(crate) fn drivers(&self) -> berth_model::autoscaling::Drivers {
+        self.0.parts.consensus.view().asg().drivers.clone()
+    }
+
     /// Answers a request that only reads.
     pub(crate) async fn read<Q: InCluster, A>(
         &self,
@@ -230,7 +235,7 @@ impl Shared {
                 (Err(error), None) => return Err(error.into()),
             };
             let tasks = tasks_of(&command);
-            let is_iam = matches!(command, Command::Iam(_) | Command::PutRole(_));
+            let is_contended = is_contended(&command);
             let command = view.addressed(command);
             let recording = self.parts.consensus.record();
             let proposed = match term {
@@ -251,7 +256,7 @@ impl Shared {
                     let after = recording.first_with(revision).unwrap_or(newest).in_region(region);
                     return Ok(Made { outcome, before: view, view: after });
                 }
-                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_iam) => {
+                Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_contended) => {
                     lost += 1;
                     debug!(%rejection, lost, "conflict with a concurrent request; retrying");
                 }
@@ -296,11 +301,18 @@ fn started_none(outcome: &Outcome, tasks: usize) -> bool {
     matches!(outcome, Outcome::Started { refused } if !refused.is_empty() && refused.len() == tasks)
 }
 
+/// Terraform changes the policies of a role and the tags of an Auto Scaling group in parallel, and one request wins each round.
+fn is_contended(command: &Command) -> bool {
+    match command {
+        Command::Together(commands) => commands.iter().any(|command| matches!(command, Command::Asg(_))),
+        other => matches!(other, Command::Iam(_) | Command::PutRole(_) | Command::Asg(_)),
+    }
+}
+
 /// How often it is decided again on a newer state, which may come to something else.
-fn races(rejection: &Rejection, is_iam: bool) -> usize {
+fn races(rejection: &Rejection, is_contended: bool) -> usize {
     match rejection {
-        // Terraform attaches the policies of a role in parallel, and one request wins each round.
-        Rejection::Stale { .. } if is_iam => RACES_PER_REGISTRATION,
+        Rejection::Stale { .. } if is_contended => RACES_PER_REGISTRATION,
         Rejection::Stale { .. } | Rejection::Gone { .. } | Rejection::AddressesTaken { .. } => RACES_PER_CALL,
         // One of those that race has it each time.
         Rejection::RevisionTaken { .. } => RACES_PER_REGISTRATION,

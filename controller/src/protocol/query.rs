@@ -53,6 +53,8 @@ impl Dialect {
             (Self::Ec2, "InvalidParameterException") => "InvalidParameterValue",
             (Self::Ec2, "ThrottlingException") => "RequestLimitExceeded",
             (Self::Ec2, "ServerException") => "InternalError",
+            // Such as InvalidLaunchTemplateName.NotFoundException.
+            (Self::Ec2, qualified) if qualified.contains('.') => qualified,
             (_, "MissingAuthenticationTokenException") => "MissingAuthenticationToken",
             (_, "UnknownOperationException") => "InvalidAction",
             (Self::Common, "MissingRequiredParameterException") => "MissingParameter",

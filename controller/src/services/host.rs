@@ -2,11 +2,9 @@
 
 use berth_model::core::error::ApiError;
 use berth_model::host::{self, validate};
-use berth_process::identity::{AccessKey, Role};
-use berth_process::tls::Pin;
 use berth_proto::host::v1 as pb;
 use berth_proto::host::v1::hosts_server::Hosts;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
@@ -18,6 +16,7 @@ mod render;
 mod rotation;
 mod worker;
 
+pub(crate) use credential::NewToken;
 pub(crate) use worker::Worker;
 
 impl Hosts for Handlers {
@@ -26,14 +25,7 @@ impl Hosts for Handlers {
         request: Request<pb::CreateJoinTokenRequest>,
     ) -> Answer<pb::CreateJoinTokenResponse> {
         let (shared, region) = (self.shared(), Chosen::of(request.extensions()).cloned());
-        let key = AccessKey::generate(Role::Join, &shared.parts.entropy);
-        let token = format!("{}.{}", key.access_key_id, key.secret_access_key);
-        let hashed = credential::hash(&token);
-        let members = shared.parts.membership.controllers().await.map_err(Error::from)?;
-        let controllers: Vec<String> = members.into_iter().map(|member| member.address).collect();
-        let generation = shared.linearized_view(None).await?.hosts().key_generation;
-        let ca = &shared.authenticator.keyring().identity().active(generation).authority.certificate_pem;
-        let ca_pin = Pin::of(ca).map_err(|error| Status::internal(error.to_string()))?.to_string();
+        let NewToken { token, hashed, controllers, ca_pin } = NewToken::generate(shared).await?;
         self.change(
             request,
             |request, view, admission| {

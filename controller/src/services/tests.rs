@@ -10,6 +10,7 @@ mod consensus;
 mod container_instance;
 mod controller;
 mod coverage;
+mod daemon;
 mod definition;
 mod fixture;
 mod identity;

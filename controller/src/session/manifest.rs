@@ -100,7 +100,8 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
     let definition = state.task_definition(&task.definition).map(|definition| {
         let mut message = definition.definition.to_owned_message();
         message.task_definition_arn = Some(state.scope().task_definition(&task.definition));
-        message.family = Some(task.definition.family.to_string());
+        let family = &task.definition.family;
+        message.family = Some(family.daemon().unwrap_or_else(|| family.as_str()).to_owned());
         message.revision = i32::try_from(task.definition.revision).ok();
         if let Some(images) = &task.images {
             for container in &mut message.container_definitions {

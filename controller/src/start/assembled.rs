@@ -32,7 +32,7 @@ use crate::reconcile::Context;
 use crate::region::Regions;
 use crate::services::acm::acme::{self, Issuer};
 use crate::services::cloudwatch::collect;
-use crate::services::{ecr, host, volume};
+use crate::services::{autoscaling, ecr, host, volume};
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
@@ -94,6 +94,8 @@ impl Assembled {
         let leases = Leases::default();
         let archive = Quorum::new(consensus.clone(), disk.clone(), shutdown.child());
         let web = web(config.webhook_ca.as_deref())?;
+        let drivers = config.drivers.as_deref().map(berth_driver::Drivers::load);
+        let drivers = drivers.transpose()?.unwrap_or_default();
         let needed = (Arc::new(archive.clone()) as Arc<dyn logs::LogArchive>, web.clone());
         let (proxies, heard) =
             (Proxies::new(consensus.clone(), identity, needed, shutdown.child())?, Heard::default());
@@ -189,6 +191,10 @@ impl Assembled {
             sight: Arc::new(move |view| seen.seen(view)),
             holders: Arc::new(move |view| live.live(view)),
             measured: Arc::new(move |view| measured.of(&view.scope().region)),
+            group_loads: {
+                let samples = samples.clone();
+                Arc::new(move |view, group, now| samples.of_group(view, group, now))
+            },
             loads: Arc::new(move |view, key, now| samples.of(view, key, &said.reports(), now)),
         };
         let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
@@ -212,6 +218,7 @@ impl Assembled {
                 volume::Worker::new(api.handlers()),
                 host::Worker::new(api.handlers()),
                 ecr::Worker::new(api.handlers()),
+                autoscaling::Worker::new(api.handlers(), drivers),
             ),
             current,
             usage: api.usage(),

@@ -39,9 +39,10 @@ impl Scope {
         self.arn(format_args!("cluster/{name}"))
     }
 
-    /// ARN of a service.
+    /// ARN of a service, or of the managed daemon that owns it.
     pub fn service(&self, key: &ServiceKey) -> String {
-        self.arn(format_args!("service/{}/{}", key.cluster, key.name))
+        let (kind, name) = kind_and_name(key);
+        self.arn(format_args!("{kind}/{}/{name}", key.cluster))
     }
 
     /// ARN of a task.
@@ -58,12 +59,14 @@ impl Scope {
 
     /// ARN of a service deployment.
     pub fn service_deployment(&self, key: &ServiceKey, id: ServiceDeploymentId) -> String {
-        self.arn(format_args!("service-deployment/{}/{}/{id}", key.cluster, key.name))
+        let (kind, name) = kind_and_name(key);
+        self.arn(format_args!("{kind}-deployment/{}/{name}/{id}", key.cluster))
     }
 
     /// ARN of a service revision, which has the number of its deployment.
     pub fn service_revision(&self, key: &ServiceKey, id: DeploymentId) -> String {
-        self.arn(format_args!("service-revision/{}/{}/{}", key.cluster, key.name, id.number()))
+        let (kind, name) = kind_and_name(key);
+        self.arn(format_args!("{kind}-revision/{}/{name}/{}", key.cluster, id.number()))
     }
 
     /// ARN of a task set.
@@ -168,8 +171,16 @@ impl Scope {
 
     /// ARN of a revision of a task definition.
     pub fn task_definition(&self, key: &TaskDefinitionKey) -> String {
-        self.arn(format_args!("task-definition/{key}"))
+        match key.family.daemon() {
+            Some(family) => self.arn(format_args!("daemon-task-definition/{family}:{}", key.revision)),
+            None => self.arn(format_args!("task-definition/{key}")),
+        }
     }
+}
+
+/// `service` or `daemon`, and the name that users know.
+pub(crate) fn kind_and_name(key: &ServiceKey) -> (&'static str, &str) {
+    key.name.daemon().map_or_else(|| ("service", key.name.as_str()), |name| ("daemon", name))
 }
 
 /// A number in the shape of a UUID.

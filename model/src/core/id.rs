@@ -83,6 +83,27 @@ name_type! {
     Family
 }
 
+/// The start of the service names and families that belong to managed daemons. A name in a request cannot contain a dot.
+const DAEMON_PREFIX: &str = "daemon.";
+
+macro_rules! daemon_names {
+    ($($name:ident),*) => {$(
+        impl $name {
+            /// The reserved name under which a managed daemon, or its task definition family, is stored.
+            pub fn of_daemon(name: &str) -> Self {
+                Self::new(&format!("{DAEMON_PREFIX}{name}"))
+            }
+
+            /// The name that users know, if this is such a reserved name.
+            pub fn daemon(&self) -> Option<&str> {
+                self.0.strip_prefix(DAEMON_PREFIX)
+            }
+        }
+    )*};
+}
+
+daemon_names!(ServiceName, Family);
+
 macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident, $expected:literal) => {
         $(#[$doc])*

@@ -67,11 +67,6 @@ pub fn parse_up_to(
     Ok(Bounds { after, limit })
 }
 
-/// The page of a list of what there is none of.
-pub(crate) fn none<T>(next_token: Option<&str>, max_results: Option<i32>) -> Result<Page<T>, ApiError> {
-    parse(next_token, max_results, DEFAULT_RESULTS).map(|_| Page { items: Vec::new(), next_token: None })
-}
-
 fn invalid_token() -> ApiError {
     ApiError::invalid("Invalid token. Use the nextToken from the previous page, unchanged.")
 }

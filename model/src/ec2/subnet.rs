@@ -15,7 +15,7 @@ pub fn id(kind: &str, name: &str) -> String {
 }
 
 /// The zone that a subnet is.
-pub(super) fn zone(id: &str) -> Option<String> {
+pub(crate) fn zone(id: &str) -> Option<String> {
     let digits = id.strip_prefix("subnet-")?.strip_prefix(MARK)?;
     let bytes = digits.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;

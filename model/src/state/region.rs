@@ -99,6 +99,9 @@ impl State {
             codedeploy,
             volumes,
             ecr,
+            asg,
+            launch_templates,
+            daemons,
             // In a cluster or of a family, or about something that was.
             task_definitions: _,
             services: _,
@@ -142,5 +145,8 @@ impl State {
             && codedeploy.is_empty()
             && volumes.is_empty()
             && ecr.is_empty()
+            && asg.is_empty()
+            && launch_templates.is_empty()
+            && daemons.is_empty()
     }
 }

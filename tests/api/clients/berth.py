@@ -24,9 +24,9 @@ KINDS = [
     (r"\b[0-9a-f]{16}\b", "<short>"),
     (r"(ecs-gw-edge|shop)-[0-9a-f]{8}\b", r"\1-<shorter>"),
     (r"ecs-svc/\d+", "ecs-svc/<number>"),
-    (r"(:service-deployment/[^/]+/[^/]+)/\w{21}", r"\1/<id>"),
+    (r"(:(?:service|daemon)-deployment/[^/]+/[^/]+)/\w{21}", r"\1/<id>"),
     (r"(service deployment) \w{21}", r"\1 <id>"),
-    (r"(:service-revision/[^/]+/[^/]+)/\d+", r"\1/<number>"),
+    (r"(:(?:service|daemon)-revision/[^/]+/[^/]+)/\d+", r"\1/<number>"),
     (r"127\.0\.0\.1:\d+", "<address>"),
 ]
 

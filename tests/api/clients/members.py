@@ -19,13 +19,12 @@ clients = {package: client(SERVICES.get(package, package)) for package in {name.
 
 # Members of the schema that no code reads, and why that is right.
 UNREAD = {
+    "asg WaitForTransitioningInstances": "A refresh is cancelled at once, and instances that are draining continue.",
     "cloudwatch IncludeLinkedAccounts": "There are no linked accounts.",
     "cloudwatch LabelOptions": "Its time zone is for dynamic labels, which are not expanded.",
     "cloudwatch StrictEntityValidation": "It applies to EntityMetricData, which is rejected.",
     "discovery UpdaterRequestId": "The update is idempotent without it.",
     "ecr acceptedMediaTypes": "Manifests are never converted.",
-    "ecs capacityProviderArns": "Creating a managed daemon is rejected, so none exists.",
-    "ecs critical": "The same.",
     "ecs instanceIdentityDocument": "It proves an identity on EC2. Hosts authenticate with their credentials.",
     "ecs instanceIdentityDocumentSignature": "The same.",
     "elb LoadBalancerType": "Both types have the same policies.",

@@ -356,26 +356,38 @@ refused("list_account_settings", "InvalidParameterException", maxResults=11)
 answered("delete_account_setting", name="containerInsights")
 refused("delete_account_setting", "InvalidParameterException", name="containerInsights", principalArn="arn:aws:iam::999999999999:user/x")
 
-# Daemons cannot be made yet: they are refused, and those there are are none.
+# Managed daemons, on a provider without hosts.
 DAEMON = "arn:aws:ecs:us-east-1:000000000000:daemon/default/logs"
 ROLE = "arn:aws:iam::000000000000:role/infrastructure"
-CONTAINER = [{"name": "main", "image": "berth-app:1"}]
-refused("register_daemon_task_definition", "ClientException", family="logs", containerDefinitions=CONTAINER)
-refused("describe_daemon_task_definition", "ClientException", daemonTaskDefinition="logs")
-refused("delete_daemon_task_definition", "ClientException", daemonTaskDefinition="logs")
+ecs.create_capacity_provider(name="empty", autoScalingGroupProvider={"autoScalingGroupArn": "arn:aws:autoscaling:us-east-1:000000000000:autoScalingGroup:x:autoScalingGroupName/empty"})
+ecs.put_cluster_capacity_providers(cluster="default", capacityProviders=["empty"], defaultCapacityProviderStrategy=[])
+answered("register_daemon_task_definition", **definition("logs"))
+refused("register_daemon_task_definition", "ClientException", family="logs", containerDefinitions=[])
+answered("describe_daemon_task_definition", daemonTaskDefinition="logs")
+refused("describe_daemon_task_definition", "ClientException", daemonTaskDefinition="none")
 answered("list_daemon_task_definitions")
 refused("list_daemon_task_definitions", "InvalidParameterException", nextToken="nonsense")
-refused("create_daemon", "UnsupportedFeatureException", daemonName="logs", daemonTaskDefinitionArn="logs:1", capacityProviderArns=["pool"])
-refused("describe_daemon", "DaemonNotFoundException", daemonArn=DAEMON)
-refused("update_daemon", "DaemonNotFoundException", daemonArn=DAEMON, daemonTaskDefinitionArn="logs:1", capacityProviderArns=["pool"])
-refused("delete_daemon", "DaemonNotFoundException", daemonArn=DAEMON)
+logs = {"daemonTaskDefinitionArn": "logs:1", "capacityProviderArns": ["empty"]}
+for operation, name in (("create_daemon", {"daemonName": "logs"}), ("update_daemon", {"daemonArn": DAEMON})):
+    deployed = [answered(operation, **name, **logs)["deploymentArn"]]
+    ecs.get_waiter("daemon_deployment_successful").wait(daemonDeploymentArns=deployed, WaiterConfig=FAST)
+refused("create_daemon", "InvalidParameterException", daemonName="logs", **logs)
+refused("update_daemon", "DaemonNotFoundException", daemonArn=DAEMON + "x", **logs)
+current = answered("describe_daemon", daemonArn=DAEMON)["daemon"]["currentRevisions"][0]["arn"]
+refused("describe_daemon", "DaemonNotFoundException", daemonArn=DAEMON + "x")
 answered("list_daemons")
 refused("list_daemons", "ClusterNotFoundException", clusterArn="nowhere")
-answered("describe_daemon_deployments", daemonDeploymentArns=[DAEMON])
+answered("describe_daemon_deployments", daemonDeploymentArns=[*deployed, DAEMON])
 refused("describe_daemon_deployments", "InvalidParameterException", daemonDeploymentArns=[])
-refused("list_daemon_deployments", "InvalidParameterException", daemonArn=DAEMON)
-answered("describe_daemon_revisions", daemonRevisionArns=[DAEMON])
+answered("list_daemon_deployments", daemonArn=DAEMON)
+refused("list_daemon_deployments", "InvalidParameterException", daemonArn=DAEMON + "x")
+answered("describe_daemon_revisions", daemonRevisionArns=[current, DAEMON])
 refused("describe_daemon_revisions", "InvalidParameterException", daemonRevisionArns=["a"] * 21)
+answered("delete_daemon", daemonArn=DAEMON)
+refused("delete_daemon", "DaemonNotFoundException", daemonArn=DAEMON + "x")
+answered("delete_daemon_task_definition", daemonTaskDefinition="logs:1")
+refused("delete_daemon_task_definition", "ClientException", daemonTaskDefinition="logs")
+
 # Gateways and Express services. The names of services are in the answers, and what was made for them.
 HOST_SHARED = {"hostSharedAlb": {}}
 made = {"infrastructureRoleArn": ROLE, "configuration": HOST_SHARED, "deletionProtection": False}

@@ -103,6 +103,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
 /// The `eventSource` of a package such as `ecs`.
 pub(crate) fn event_source(package: &str) -> String {
     let service = match package {
+        "asg" => "autoscaling",
         "autoscaling" => "application-autoscaling",
         "cloudwatch" => "monitoring",
         "discovery" => "servicediscovery",

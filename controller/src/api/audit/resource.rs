@@ -4,8 +4,15 @@ use prost_reflect::{DynamicMessage, ReflectMessage as _, Value as Field};
 use serde_json::{Value, json};
 
 /// Resource types whose last segment Berth generates, so that the next call names another.
-const GENERATED: [&str; 5] =
-    ["task/", "container-instance/", "service-deployment/", "service-revision/", "task-set/"];
+const GENERATED: [&str; 7] = [
+    "task/",
+    "container-instance/",
+    "service-deployment/",
+    "service-revision/",
+    "task-set/",
+    "daemon-deployment/",
+    "daemon-revision/",
+];
 
 /// The resources that a response is about: its own ARNs, and the ARN of each object that it returns.
 pub(super) fn returned(response: &DynamicMessage) -> Vec<String> {
@@ -45,7 +52,9 @@ pub(super) fn pattern(resource: &str) -> String {
         return resource.to_owned();
     }
     let stem = match split(resource) {
-        Some(("ecs", part)) if part.starts_with("task-definition/") && part.contains(':') => {
+        Some(("ecs", part))
+            if part.trim_start_matches("daemon-").starts_with("task-definition/") && part.contains(':') =>
+        {
             resource.rfind(':')
         }
         Some(("ecs", part)) if GENERATED.iter().any(|kind| part.starts_with(kind)) => resource.rfind('/'),
@@ -89,6 +98,7 @@ fn resource_type(resource: &str) -> String {
     let service = match service {
         "s3" => return if part.contains('/') { "AWS::S3::Object" } else { "AWS::S3::Bucket" }.to_owned(),
         "acm" => "CertificateManager".to_owned(),
+        "autoscaling" => "AutoScaling".to_owned(),
         "cloudwatch" => "CloudWatch".to_owned(),
         "codedeploy" => "CodeDeploy".to_owned(),
         "elasticloadbalancing" => "ElasticLoadBalancingV2".to_owned(),

@@ -4,7 +4,8 @@ use berth_model::command::{Command, Rejection};
 use berth_model::host::validate::{self, HashedToken};
 use berth_model::host::{ID_PREFIX, parse_key_id};
 use berth_model::state::View;
-use berth_process::identity::hex;
+use berth_process::identity::{AccessKey, Role, hex};
+use berth_process::tls::Pin;
 use berth_process::token;
 use berth_proto::host::v1 as pb;
 use berth_proto::host::v1::host_credentials_server::HostCredentials;
@@ -19,6 +20,29 @@ use crate::api::handlers::{Answer, Handlers, Shared};
 
 /// Bytes of a key's digest in a host id.
 const ID_BYTES: usize = 10;
+
+/// A join token that is not stored yet, and what else a host needs to join with it.
+pub(crate) struct NewToken {
+    pub(crate) token: String,
+    pub(crate) hashed: HashedToken,
+    pub(crate) controllers: Vec<String>,
+    pub(crate) ca_pin: String,
+}
+
+// === impl NewToken ===
+
+impl NewToken {
+    pub(crate) async fn generate(shared: &Shared) -> Result<Self, Error> {
+        let key = AccessKey::generate(Role::Join, &shared.parts.entropy);
+        let token = format!("{}.{}", key.access_key_id, key.secret_access_key);
+        let members = shared.parts.membership.controllers().await?;
+        let controllers = members.into_iter().map(|member| member.address).collect();
+        let generation = shared.linearized_view(None).await?.hosts().key_generation;
+        let ca = &shared.authenticator.keyring().identity().active(generation).authority.certificate_pem;
+        let ca_pin = Pin::of(ca).map_err(|_| Error::Vanished("the CA certificate"))?.to_string();
+        Ok(Self { hashed: hash(&token), token, controllers, ca_pin })
+    }
+}
 
 impl HostCredentials for Handlers {
     async fn join_host(&self, request: Request<pb::JoinHostRequest>) -> Answer<pb::JoinHostResponse> {
@@ -68,7 +92,7 @@ impl HostCredentials for Handlers {
 }
 
 /// A token is `ID.SECRET`. Its secret has 240 random bits, so a plain hash is enough.
-pub(super) fn hash(token: &str) -> HashedToken {
+fn hash(token: &str) -> HashedToken {
     let id = token.split('.').next().unwrap_or_default().to_owned();
     HashedToken { id, hash: hex(digest(&SHA256, token.as_bytes()).as_ref()) }
 }

@@ -14,27 +14,19 @@ pub(super) enum Kind {
 }
 
 /// Operations that have nothing to answer yet.
-const NEVER_ANSWERED: [&str; 22] = [
+const NEVER_ANSWERED: [&str; 14] = [
     "ecs.AssociateGatewayWithCluster",
-    "ecs.CreateDaemon",
     "ecs.CreateExpressGatewayService",
     "ecs.CreateGateway",
-    "ecs.DeleteDaemon",
-    "ecs.DeleteDaemonTaskDefinition",
     "ecs.DeleteExpressGatewayService",
     "ecs.DeleteGateway",
-    "ecs.DescribeDaemon",
-    "ecs.DescribeDaemonTaskDefinition",
     "ecs.DescribeExpressGatewayService",
     "ecs.DescribeGateway",
     "ecs.DescribeGatewayResources",
     "ecs.DescribeGatewayRoute",
     "ecs.DisassociateGatewayFromCluster",
-    "ecs.ListDaemonDeployments",
-    "ecs.RegisterDaemonTaskDefinition",
     "ecs.SubmitAttachmentStateChanges",
     "ecs.UpdateContainerAgent",
-    "ecs.UpdateDaemon",
     "ecs.UpdateExpressGatewayService",
     "ecs.UpdateGateway",
 ];
@@ -82,6 +74,7 @@ fn every_operation_has_its_cases() {
         super::protection::COVERED,
         super::agents::COVERED,
         super::sts::COVERED,
+        super::daemon::COVERED,
         super::unmade::COVERED,
     ]
     .into_iter()

@@ -85,6 +85,7 @@ impl Fleet {
                 | Change::AccessKey(_)
                 | Change::Alarm(_)
                 | Change::Repository(_)
+                | Change::Group(_)
                 | Change::History => false,
             };
         }

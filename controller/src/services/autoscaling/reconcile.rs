@@ -1,0 +1,73 @@
+//! The reconciler of groups.
+
+use std::time::Duration;
+
+use berth_model::autoscaling::{self, view::machine_of};
+use berth_model::change::Change;
+use berth_model::core::id::Ids;
+use berth_model::core::time::Timestamp;
+use berth_model::plan::Plan;
+use berth_model::state::State;
+use berth_process::reconcile::{Handle, Status};
+use berth_process::shutdown::Shutdown;
+use tokio::sync::watch;
+
+use crate::reconcile::{At, Context, Group, row};
+
+pub(super) mod scaling;
+
+/// How soon a group notices that tasks have ended, or that its template or its provider has changed.
+const RESYNC: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+struct Groups(Handle<At<String>>);
+
+pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    Box::new(Groups(
+        row("capacity", RESYNC, names, context, |context, view, name, now| plan(context, view, name, now))
+            .start(shutdown),
+    ))
+}
+
+impl Group for Groups {
+    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        vec![self.0.status()]
+    }
+
+    fn wake(&self, view: &State, change: &Change) {
+        let poke = |name: &str| self.0.poke(At { region: view.region().cloned(), key: name.to_owned() });
+        if let Change::Group(name) = change {
+            if name.is_empty() { self.0.poke_all() } else { poke(name) }
+        } else if let Change::Task { id, .. } = change {
+            let Some(task) = view.task(*id).filter(|task| task.is_queued()) else { return };
+            let is_near = |name: &str| {
+                view.asg().status(name).is_some_and(|status| status.cluster.as_ref() == Some(&task.cluster))
+            };
+            let groups =
+                view.asg().groups().filter(|group| group.tuning.backs_fargate || is_near(&group.name));
+            groups.for_each(|group| poke(&group.name));
+        } else if let Change::Instance { id, .. } = change {
+            // Only a machine that joins or leaves. A busy host changes with every task.
+            let name = view.instance(*id).map(|instance| instance.spec.ec2_instance_id()).unwrap_or_default();
+            let is_settled = machine_of(view, *id).is_some_and(|machine| machine.is_active());
+            view.asg()
+                .machine(name)
+                .filter(|_| !is_settled)
+                .into_iter()
+                .for_each(|machine| poke(&machine.group));
+        }
+    }
+
+    fn wake_all(&self) {
+        self.0.poke_all();
+    }
+}
+
+fn names(view: &State) -> Vec<String> {
+    view.asg().groups().map(|group| group.name.clone()).collect()
+}
+
+fn plan(context: &Context, view: &State, name: &str, now: Timestamp) -> Plan {
+    let mut ids = Ids::from_seed(context.entropy.u128());
+    autoscaling::plan::plan(view, &(context.view)(), name, now, &mut ids)
+}

@@ -1,0 +1,234 @@
+//! The driver calls for one machine. Each is recorded before it is made, and is safe to repeat.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_driver::{CLUSTER_TAG, Code, Create, Driver, Join, State as Power};
+use berth_model::autoscaling::limits::MESSAGE_BYTES;
+use berth_model::autoscaling::machine::{Cause, Machine, Phase};
+use berth_model::autoscaling::view::launch;
+use berth_model::autoscaling::{self, Step};
+use berth_model::command::Command;
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::host::{self, validate};
+use berth_model::state::State;
+use tokio::time::{Instant, sleep};
+
+use super::{Worker, failure};
+use crate::api::error::Error;
+use crate::services::host::NewToken;
+
+/// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
+const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
+/// The interval at which `delete` is repeated while the machine is stopping, and for how long.
+const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
+
+/// What a machine needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Work {
+    Create,
+    /// It has joined, so its join tokens go.
+    DeleteTokens,
+    Delete,
+}
+
+pub(super) struct Job {
+    pub(super) region: Option<Region>,
+    pub(super) machine: Arc<Machine>,
+    pub(super) work: Work,
+}
+
+// === impl Work ===
+
+impl Work {
+    pub(super) fn due(machine: &Machine, whole: &State, now: Timestamp) -> Option<Self> {
+        let has_tokens = || machine.join_tokens.iter().any(|id| whole.hosts().token(id).is_some());
+        let work = match machine.phase {
+            Phase::Planned | Phase::Creating => machine.is_active().then_some(Self::Create),
+            Phase::Running => None,
+            Phase::Joined | Phase::Draining => has_tokens().then_some(Self::DeleteTokens),
+            Phase::Deleting => Some(Self::Delete),
+        };
+        work.filter(|_| machine.retry_at.is_none_or(|at| at <= now))
+    }
+}
+
+// === impl Worker ===
+
+impl Worker {
+    pub(super) async fn work(&self, job: &Job) -> Result<(), Error> {
+        let missing = || berth_driver::Error::unknown("the driver is not configured on the leader");
+        let step = match (job.work, self.drivers.get(&job.machine.spec.driver)) {
+            (Work::DeleteTokens, _) => return self.delete_tokens(&job.machine).await,
+            (Work::Create, None) => Some(Step::CreateFailed(failure(&missing()))),
+            (Work::Delete, None) => Some(Step::DeleteFailed(failure(&missing()))),
+            (Work::Create, Some(driver)) => Box::pin(self.create(job, driver)).await?,
+            (Work::Delete, Some(driver)) => Some(Box::pin(self.delete(job, driver)).await?),
+        };
+        match step {
+            Some(step) => self.step(job, step).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    async fn step(&self, job: &Job, step: Step) -> Result<bool, Error> {
+        let (group, machine) = (job.machine.group.clone(), job.machine.id.clone());
+        let command = Command::from(autoscaling::Command::Step { group, machine, step });
+        self.commit(command.in_region(job.region.as_ref())).await
+    }
+
+    async fn create(&self, job: &Job, driver: &Driver) -> Result<Option<Step>, Error> {
+        let (machine, whole) = (&*job.machine, self.shared.parts.consensus.view());
+        let created = |result: Result<berth_driver::Machine, berth_driver::Error>| match result {
+            Ok(made) if made.state == Power::Gone => Step::LaunchFailed(format!(
+                "Machine {} was gone when it was created: {:.500}",
+                machine.id,
+                made.reason.unwrap_or_default()
+            )),
+            Ok(made) => Step::Created { driver_id: made.id, address: made.address },
+            Err(error) => Step::CreateFailed(failure(&error)),
+        };
+        // The outcome of an earlier call is unknown.
+        if machine.phase == Phase::Creating {
+            let is_made =
+                |made: &berth_driver::Machine| made.token == machine.id && made.state == Power::Running;
+            let listed = driver.list(whole.cluster_id()).await.map(|all| all.into_iter().find(is_made));
+            // An error of `list` says nothing about the machine.
+            if let Some(found) =
+                listed.map_err(|error| berth_driver::Error { code: Code::Unknown, ..error }).transpose()
+            {
+                return Ok(Some(created(found)));
+            }
+        }
+        let view = whole.in_region(job.region.as_ref());
+        let user_data = machine.spec.template.as_ref().map(|template| launch::user_data(&view, template));
+        let Some(user_data) = user_data.unwrap_or_else(|| Some(Vec::new())) else {
+            let reason = format!("The launch template version of machine {} was deleted.", machine.id);
+            return Ok(Some(Step::LaunchFailed(reason)));
+        };
+        let timeout = view.asg().group(&machine.group).map(|group| group.tuning.join).unwrap_or_default();
+        let token = NewToken::generate(&self.shared).await?;
+        if !self.step(job, Step::Creating { join_token: token.hashed.id.clone() }).await? {
+            return Ok(None);
+        }
+        self.commit(self.join_token(job, &token, timeout)).await?;
+        tracing::info!(
+            group = machine.group,
+            machine = machine.id,
+            driver = driver.name(),
+            "creating a machine"
+        );
+        Ok(Some(created(driver.create(&request(job, token, user_data, whole.cluster_id())).await)))
+    }
+
+    fn join_token(&self, job: &Job, token: &NewToken, join_timeout: Duration) -> Command {
+        let now = self.shared.now();
+        validate::command(host::Command::CreateToken(host::JoinToken {
+            id: token.hashed.id.clone(),
+            hash: token.hashed.hash.clone(),
+            region: job.region.clone(),
+            cluster: job.machine.spec.cluster.clone(),
+            allows_proxy: true,
+            uses: 0,
+            max_uses: 1,
+            description: format!("machine {}", job.machine.id),
+            created_at: now,
+            expires_at: now.plus(join_timeout + TOKEN_MARGIN),
+        }))
+    }
+
+    async fn delete_tokens(&self, machine: &Machine) -> Result<(), Error> {
+        let whole = self.shared.parts.consensus.view();
+        for id in machine.join_tokens.iter().filter(|id| whole.hosts().token(id).is_some()) {
+            self.commit(validate::command(host::Command::DeleteToken(id.clone()))).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, job: &Job, driver: &Driver) -> Result<Step, Error> {
+        let (machine, id) = (&*job.machine, job.machine.driver_id.as_deref());
+        if machine.join_tokens.is_empty() {
+            // `create` was never called.
+            return Ok(Step::Gone);
+        }
+        self.delete_tokens(machine).await?;
+        if machine.cause() == Some(Cause::FailedLaunch) && id.is_some() && machine.failed_calls == 0 {
+            let output = driver.console(id, &machine.id).await.unwrap_or_default();
+            let end = output[output.ceil_char_boundary(output.len().saturating_sub(MESSAGE_BYTES))..].trim();
+            if !end.is_empty() {
+                self.step(job, Step::Console(end.replace(|it: char| it.is_control() && it != '\n', " ")))
+                    .await?;
+            }
+        }
+        tracing::info!(
+            group = machine.group,
+            machine = machine.id,
+            driver = driver.name(),
+            "deleting a machine"
+        );
+        let (deadline, mut has_begun) = (Instant::now() + DELETE_POLL.1, false);
+        let error = loop {
+            match driver.delete(id, &machine.id).await {
+                Ok(Power::Gone) => return self.revoke(job).await.map(|()| Step::Gone),
+                Ok(state) if Instant::now() >= deadline => {
+                    break berth_driver::Error::unknown(format!("the machine is still {state}"));
+                }
+                Ok(_) => has_begun = true,
+                // A deletion that has begun cannot be taken back.
+                Err(error) if has_begun => break berth_driver::Error { code: Code::Unknown, ..error },
+                Err(error) => break error,
+            }
+            sleep(DELETE_POLL.0).await;
+        };
+        Ok(Step::DeleteFailed(failure(&error)))
+    }
+
+    /// Revokes the host of a deleted machine. It may have joined while it was being deleted.
+    async fn revoke(&self, job: &Job) -> Result<(), Error> {
+        let whole = self.shared.parts.consensus.view();
+        let hosts = whole.hosts().all().filter(|host| job.machine.join_tokens.contains(&host.token_id));
+        for host in hosts.cloned().collect::<Vec<_>>() {
+            if let Some(id) = host.instance.filter(|id| whole.instance_anywhere(*id).is_some()) {
+                self.commit(Command::DeregisterInstance { id, force: true }.in_region(job.region.as_ref()))
+                    .await?;
+            }
+            self.commit(validate::command(host::Command::Revoke(host.id.clone()))).await?;
+        }
+        Ok(())
+    }
+}
+
+fn request(job: &Job, token: NewToken, user_data: Vec<u8>, installation: &str) -> Create {
+    let (machine, spec) = (&job.machine, &job.machine.spec);
+    let template = spec.template.as_ref().map(|(id, version)| format!("{id}:{version}")).unwrap_or_default();
+    let own = [
+        (CLUSTER_TAG, installation),
+        ("berth:group", &machine.group),
+        ("berth:token", &machine.id),
+        ("berth:template", &template),
+    ];
+    let mut tags = spec.tags.clone();
+    tags.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let attributes =
+        spec.attributes.iter().map(|(name, value)| (name.into(), value.unwrap_or_default().into()));
+    let attributes: BTreeMap<String, String> = attributes.collect();
+    Create {
+        token: machine.id.clone(),
+        group: machine.group.clone(),
+        shape: spec.shape.clone(),
+        zone: spec.zone.clone(),
+        image: spec.image.clone(),
+        user_data,
+        tags,
+        join: Join {
+            controllers: token.controllers,
+            ca_pin: token.ca_pin,
+            token: token.token,
+            cluster: spec.cluster.to_string(),
+            region: job.region.as_ref().map(ToString::to_string),
+            attributes,
+        },
+    }
+}

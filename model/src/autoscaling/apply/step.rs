@@ -1,0 +1,294 @@
+//! Applies the steps in the life of a machine, and the backoff that follows from failed ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{end_activity, find, last_activity, note, put_machine, status, store};
+use crate::apply::{APPLIED, Context, UNCHANGED};
+use crate::autoscaling::Step;
+use crate::autoscaling::activity::ActivityStatus;
+use crate::autoscaling::driver::{ErrorCode, Failure};
+use crate::autoscaling::group::{Backoff, Profile};
+use crate::autoscaling::limits::FAILED_LAUNCHES;
+use crate::autoscaling::machine::{Cause, Machine, Phase, Retirement};
+use crate::autoscaling::view::{host, is_connected, pinned_by};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::core::time::Timestamp;
+use crate::ecs::apply::container_instance;
+use crate::ecs::capacity_provider::ATTRIBUTE;
+use crate::ecs::command::SetInstanceStatus;
+use crate::ecs::container_instance::InstanceStatus;
+
+/// The first and the longest wait before a driver call is repeated.
+const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
+/// The first and the longest pause of a group after launches have failed.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(120), Duration::from_secs(1800));
+/// The pause of scale-in after a driver has rejected a deletion.
+const DELETE_PAUSE: Duration = Duration::from_secs(1800);
+
+pub(super) fn apply(context: &mut Context<'_>, group: &str, id: &str, step: &Step) -> Reply {
+    let Some(known) = context.state.asg.machines.get(&(group.to_owned(), id.to_owned())) else {
+        return UNCHANGED;
+    };
+    let mut machine = Machine::clone(known);
+    if !is_allowed(context, &machine, step) {
+        return UNCHANGED;
+    }
+    let now = context.now;
+    match step {
+        Step::Creating { join_token } => {
+            machine.join_tokens.push(join_token.clone());
+            enter(&mut machine, Phase::Creating, now);
+        }
+        Step::Created { driver_id, address } => {
+            (machine.driver_id, machine.address) = (Some(driver_id.clone()), address.clone());
+            if machine.phase == Phase::Creating {
+                enter(&mut machine, Phase::Running, now);
+            }
+        }
+        Step::CreateFailed(failure) => create_failed(context, &mut machine, failure)?,
+        Step::LaunchFailed(reason) => launch_failed(context, &mut machine, reason)?,
+        Step::Console(output) => attach_console(context, &machine, output),
+        Step::Joined { instance, provider } => {
+            (machine.instance, machine.joined_at) = (Some(*instance), Some(now));
+            enter(&mut machine, Phase::Joined, now);
+            assign(context, &machine, provider.as_deref());
+            learn(context, &machine);
+            if machine.is_active() {
+                status(context, group).failures = 0;
+                end_activity(context, &machine, ActivityStatus::Successful, None);
+            }
+        }
+        Step::Assign(provider) => assign(context, &machine, provider.as_deref()),
+        Step::Drain { deadline } => {
+            set_status(context, &machine, Some(*deadline))?;
+            learn(context, &machine);
+            enter(&mut machine, Phase::Draining, now);
+        }
+        Step::Keep(reason) => keep(context, &mut machine, ActivityStatus::Cancelled, reason)?,
+        Step::Delete => enter(&mut machine, Phase::Deleting, now),
+        Step::DeleteFailed(failure) => delete_failed(context, &mut machine, failure)?,
+        Step::Gone => return gone(context, &machine),
+    }
+    put_machine(context, machine);
+    APPLIED
+}
+
+fn is_allowed(context: &Context<'_>, machine: &Machine, step: &Step) -> bool {
+    let (phase, is_active) = (machine.phase, machine.is_active());
+    match step {
+        Step::Creating { .. } => is_active && phase <= Phase::Creating,
+        // Its agent can register before `create` returns.
+        Step::Created { .. } => machine.driver_id.is_none(),
+        Step::CreateFailed(_) => is_active && phase <= Phase::Creating,
+        Step::LaunchFailed(_) => machine.is_starting(),
+        Step::Console(_) => machine.cause() == Some(Cause::FailedLaunch),
+        Step::Joined { .. } => matches!(phase, Phase::Creating | Phase::Running),
+        Step::Assign(_) => phase == Phase::Joined,
+        Step::Drain { .. } | Step::Keep(_) => !is_active && matches!(phase, Phase::Joined | Phase::Draining),
+        // A volume may have been moved there since the plan was made.
+        Step::Delete => {
+            let is_free = || pinned_by(context.state, machine, context.now).is_none();
+            !is_active && phase < Phase::Deleting && (machine.cause() == Some(Cause::Gone) || is_free())
+        }
+        Step::DeleteFailed(_) | Step::Gone => phase == Phase::Deleting,
+    }
+}
+
+fn enter(machine: &mut Machine, phase: Phase, now: Timestamp) {
+    if machine.phase != phase {
+        (machine.phase, machine.since) = (phase, now);
+        (machine.failed_calls, machine.retry_at) = (0, None);
+    }
+}
+
+/// The wait after `count` earlier failures: it doubles from the first to the longest, unless the driver asks for more.
+fn wait((first, longest): (Duration, Duration), count: u32, failure: Option<&Failure>) -> Duration {
+    let asked = failure.and_then(|failure| failure.retry_after_s).unwrap_or(0);
+    let doubled = first.saturating_mul(1 << count.min(16)).min(longest);
+    doubled.max(Duration::from_secs(asked.into()).min(PAUSE.1))
+}
+
+/// Schedules the next call for a machine, and shows why.
+fn retry(context: &mut Context<'_>, machine: &mut Machine, failure: &Failure, reason: &str) {
+    machine.retry_at = Some(context.now.plus(wait(RETRY, machine.failed_calls, Some(failure))));
+    machine.failed_calls += 1;
+    if let Some(activity) = last_activity(context, machine).filter(|activity| activity.ended_at.is_none()) {
+        activity.message = Some(reason.to_owned());
+    }
+    // A driver that stays broken must not push everything else out of the history.
+    if machine.failed_calls.is_power_of_two() {
+        note(context, &machine.group, &format!("backs off. {reason}"));
+    }
+}
+
+fn create_failed(
+    context: &mut Context<'_>,
+    machine: &mut Machine,
+    failure: &Failure,
+) -> Result<(), Rejection> {
+    let (now, code) = (context.now, failure.code);
+    let reason =
+        format!("Driver {} could not create {}: {}", machine.spec.driver, machine.id, failure.message);
+    let backoff =
+        |until| Backoff { code, reason: reason.clone(), until, template: machine.spec.template.clone() };
+    let status = status(context, &machine.group);
+    let is_paused = status.launch_backoff.as_ref().is_some_and(|known| known.lasts_at(now));
+    let until = now.plus(wait(PAUSE, status.failures, Some(failure)));
+    match code {
+        // The machine may exist, so the call is repeated with the same token.
+        ErrorCode::Unknown | ErrorCode::Throttled | ErrorCode::Conflict => {
+            if !is_paused {
+                let until = now.plus(wait(RETRY, machine.failed_calls, Some(failure)));
+                status.launch_backoff = Some(backoff(Some(until)));
+            }
+            retry(context, machine, failure, &reason);
+            return Ok(());
+        }
+        ErrorCode::Capacity => {
+            let place = (machine.spec.shape.clone(), machine.spec.zone.clone());
+            if status.sold_out.get(&place).is_none_or(|known| !known.lasts_at(now)) {
+                status.sold_out.insert(place, backoff(Some(until)));
+                status.failures += 1;
+            }
+        }
+        ErrorCode::Quota | ErrorCode::Auth => {
+            let is_known = status.launch_backoff.as_ref().is_some_and(|known| known.code == code);
+            if !(is_paused && is_known) {
+                status.launch_backoff = Some(backoff(Some(until)));
+                status.failures += 1;
+            }
+        }
+        ErrorCode::Invalid => {
+            status.launch_backoff = Some(backoff(None));
+            status.failures += 1;
+        }
+    }
+    give_up(context, machine, &reason)
+}
+
+fn launch_failed(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
+    let now = context.now;
+    let status = status(context, &machine.group);
+    if status.launch_backoff.as_ref().is_none_or(|known| !known.lasts_at(now)) {
+        status.failures += 1;
+        if let Some(more) = status.failures.checked_sub(FAILED_LAUNCHES) {
+            status.launch_backoff = Some(Backoff {
+                code: ErrorCode::Unknown,
+                reason: format!("{} launches in a row have failed. {reason}", status.failures),
+                until: Some(now.plus(wait(PAUSE, more, None))),
+                template: machine.spec.template.clone(),
+            });
+        }
+    }
+    give_up(context, machine, reason)
+}
+
+/// Ends a launch. Whatever the driver has made of the machine is deleted.
+fn give_up(context: &mut Context<'_>, machine: &mut Machine, reason: &str) -> Result<(), Rejection> {
+    let group = find(context, &machine.group, None)?;
+    machine.retirement =
+        Some(Retirement { cause: Cause::FailedLaunch, reason: reason.to_owned(), at: context.now });
+    end_activity(context, machine, ActivityStatus::Failed, Some(reason));
+    note(context, &machine.group, &format!("failed to launch a machine. {reason}"));
+    store(context, group);
+    Ok(())
+}
+
+fn attach_console(context: &mut Context<'_>, machine: &Machine, output: &str) {
+    let reason = machine.retirement.as_ref().map(|retirement| retirement.reason.as_str()).unwrap_or_default();
+    if let Some(activity) = last_activity(context, machine) {
+        activity.message = Some(format!("{reason} Its console output ends with:\n{output}"));
+    }
+}
+
+fn delete_failed(
+    context: &mut Context<'_>,
+    machine: &mut Machine,
+    failure: &Failure,
+) -> Result<(), Rejection> {
+    let reason =
+        format!("Driver {} could not delete {}: {}", machine.spec.driver, machine.id, failure.message);
+    let is_rejected = !matches!(failure.code, ErrorCode::Unknown | ErrorCode::Throttled);
+    let is_optional = matches!(machine.cause(), Some(Cause::ScaleIn | Cause::Refresh | Cause::Outdated));
+    // After a call with an unknown outcome the machine may still vanish, so it gets no tasks again.
+    if !(is_rejected && is_optional && machine.failed_calls == 0 && is_connected(context.state, machine)) {
+        retry(context, machine, failure, &reason);
+        return Ok(());
+    }
+    let until = Some(context.now.plus(DELETE_PAUSE));
+    status(context, &machine.group).delete_backoff =
+        Some(Backoff { code: failure.code, reason: reason.clone(), until, template: None });
+    keep(context, machine, ActivityStatus::Failed, &reason)
+}
+
+/// Returns a machine to service.
+fn keep(
+    context: &mut Context<'_>,
+    machine: &mut Machine,
+    outcome: ActivityStatus,
+    reason: &str,
+) -> Result<(), Rejection> {
+    let group = find(context, &machine.group, None)?;
+    if machine.phase > Phase::Joined {
+        set_status(context, machine, None)?;
+    }
+    machine.retirement = None;
+    enter(machine, Phase::Joined, context.now);
+    end_activity(context, machine, outcome, Some(reason));
+    note(context, &machine.group, &format!("keeps machine {}. {reason}", machine.id));
+    store(context, group);
+    Ok(())
+}
+
+fn gone(context: &mut Context<'_>, machine: &Machine) -> Reply {
+    if let Some(instance) = host(context.state, machine).map(|instance| instance.id) {
+        container_instance::deregister(context, instance, true)?;
+    }
+    end_activity(context, machine, ActivityStatus::Successful, None);
+    context.state.asg.machines.remove(&(machine.group.clone(), machine.id.clone()));
+    let status = status(context, &machine.group);
+    // Its place at the driver is free.
+    if machine.joined_at.is_some() {
+        status.sold_out.retain(|(shape, _), _| *shape != machine.spec.shape);
+        status.launch_backoff.take_if(|backoff| backoff.code == ErrorCode::Quota);
+    }
+    APPLIED
+}
+
+/// Drains the machine's container instance until the deadline, or activates it if there is none.
+fn set_status(
+    context: &mut Context<'_>,
+    machine: &Machine,
+    deadline: Option<Timestamp>,
+) -> Result<(), Rejection> {
+    let Some(instance) = host(context.state, machine) else { return Ok(()) };
+    let status = if deadline.is_some() { InstanceStatus::Draining } else { InstanceStatus::Active };
+    let set = SetInstanceStatus { ids: vec![instance.id], status, deadline, stop_standalone: true };
+    container_instance::set_status(context, &set).map(drop)
+}
+
+fn assign(context: &mut Context<'_>, machine: &Machine, provider: Option<&str>) {
+    let Some(instance) = machine.instance.and_then(|id| context.state.instances.get_mut(&id)) else { return };
+    let instance = Arc::make_mut(instance);
+    match provider {
+        Some(provider) => instance.custom_attributes.put(ATTRIBUTE, Some(provider)),
+        None => _ = instance.custom_attributes.remove(ATTRIBUTE),
+    }
+    instance.version += 1;
+    let (id, cluster) = (instance.id, instance.cluster.clone());
+    context.wake_daemons(&cluster);
+    context.changed(Change::Instance { id, cluster, offers_more: true });
+}
+
+/// Records what a machine really offers, so that no more of its shape are launched for tasks that do not fit on it.
+fn learn(context: &mut Context<'_>, machine: &Machine) {
+    let Some(instance) = host(context.state, machine) else { return };
+    let profile = Profile {
+        template: machine.spec.template.clone(),
+        capacity: instance.capacity.clone(),
+        attributes: instance.attributes.clone(),
+    };
+    status(context, &machine.group).profiles.insert(machine.spec.shape.clone(), profile);
+}

@@ -1,0 +1,199 @@
+//! What a group can launch now: its shapes and zones, less those that are sold out.
+
+use std::collections::BTreeMap;
+
+use super::Round;
+use crate::autoscaling::driver::{ErrorCode, Shape};
+use crate::autoscaling::group::Backoff;
+use crate::autoscaling::machine::Spec;
+use crate::autoscaling::view::launch::{self, Resolved};
+use crate::core::id::ClusterName;
+use crate::core::time::Timestamp;
+use crate::ecs::view::capacity_provider::used_by;
+
+/// The attribute with the name of a host's group.
+const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
+
+/// A shape in a zone.
+pub(super) struct Choice<'a> {
+    pub(super) spec: Spec,
+    pub(super) shape: &'a Shape,
+    /// Why it cannot be launched now.
+    pub(super) sold_out: Option<&'a Backoff>,
+}
+
+/// See the module.
+pub(super) struct Fleet<'a> {
+    /// The cluster that new machines join.
+    pub(super) cluster: ClusterName,
+    /// In the order of the group's instance types.
+    pub(super) choices: Vec<Choice<'a>>,
+    /// The backoff of the whole group.
+    pub(super) backoff: Option<&'a Backoff>,
+    /// Active machines by zone.
+    zones: BTreeMap<String, u32>,
+    /// Machines of all groups of the driver, by shape.
+    shapes: BTreeMap<String, u32>,
+}
+
+/// The driver's zone for one of the group. `us-east-1b` means its second zone, unless it has one of that name.
+fn zone_of<'a>(wanted: &'a str, offered: &[&'a String], region: &str) -> &'a str {
+    if offered.iter().any(|zone| *zone == wanted) {
+        return wanted;
+    }
+    let position = match wanted.strip_prefix(region).map(str::as_bytes) {
+        Some(&[letter @ b'a'..=b'z']) => usize::from(letter - b'a').checked_rem(offered.len()),
+        Some(_) | None => None,
+    };
+    position.map_or(wanted, |at| offered[at])
+}
+
+fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: usize, zone: &str) -> Spec {
+    let (group, offer) = (round.group, &resolved.offers[at]);
+    let mut attributes = resolved.attributes.clone();
+    attributes.put("ecs.instance-type", Some(&offer.instance_type));
+    attributes.put("ecs.ami-id", Some(&resolved.image_id));
+    // Group names may have characters that attribute values may not.
+    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if group.name.len() <= 128 && group.name.chars().all(plain) {
+        attributes.put(GROUP_ATTRIBUTE, Some(&group.name));
+    }
+    let mut tags = resolved.tags.clone();
+    let propagated = group.tags.iter().filter(|(key, tag)| tag.propagates && !key.starts_with("berth:"));
+    tags.extend(propagated.map(|(key, tag)| (key.clone(), tag.value.clone())));
+    Spec {
+        driver: group.driver.clone(),
+        cluster: cluster.clone(),
+        zone: zone.to_owned(),
+        instance_type: offer.instance_type.clone(),
+        shape: offer.shape.name.clone(),
+        image_id: resolved.image_id.clone(),
+        image: resolved.image.clone(),
+        template: resolved.template.clone(),
+        attributes,
+        tags,
+    }
+}
+
+/// A backoff as a sentence.
+pub(super) fn paused(backoff: &Backoff, now: Timestamp) -> String {
+    match backoff.until {
+        Some(until) => format!("{} Retrying in {} s.", sentence(&backoff.reason), until.since(now).as_secs()),
+        None => format!("{} Change the group or its launch template to retry.", sentence(&backoff.reason)),
+    }
+}
+
+fn sentence(text: &str) -> String {
+    format!("{}.", text.trim_end_matches('.'))
+}
+
+// === impl Fleet ===
+
+impl<'a> Fleet<'a> {
+    /// The error says why the group can launch nothing.
+    pub(super) fn new(round: &Round<'a>) -> Result<Self, String> {
+        let (view, group, now) = (round.view, round.group, round.now);
+        let resolved = launch::resolve(group, view, round.drivers)?;
+        let of_provider = round
+            .provider
+            .and_then(|provider| provider.cluster.clone().or_else(|| used_by(view, &provider.name).cloned()));
+        let cluster = resolved.cluster.clone().or(of_provider).unwrap_or_else(|| ClusterName::new("default"));
+        if view.active_cluster(&cluster).is_none() {
+            return Err(format!("Its machines would join cluster {cluster}, which does not exist."));
+        }
+        let shapes = round.drivers.get(&group.driver).into_iter().flat_map(|driver| &driver.shapes);
+        let mut offered: Vec<&String> = shapes.flat_map(|shape| &shape.zones).collect();
+        offered.sort_unstable();
+        offered.dedup();
+        let zones = group.zones.iter().map(|zone| zone_of(zone, &offered, &view.scope().region));
+        let mut zones: BTreeMap<String, u32> = zones.map(|zone| (zone.to_owned(), 0)).collect();
+        let holds = |backoff: &&Backoff| backoff.lasts_at(now) && backoff.template == resolved.template;
+        let mut choices = Vec::new();
+        for (at, offer) in resolved.offers.iter().enumerate() {
+            let shape = offer.shape;
+            for zone in zones.keys().filter(|zone| shape.zones.is_empty() || shape.zones.contains(zone)) {
+                let sold_out = round.status.sold_out.get(&(shape.name.clone(), zone.clone())).filter(holds);
+                choices.push(Choice { spec: spec(round, &resolved, &cluster, at, zone), shape, sold_out });
+            }
+        }
+        if choices.is_empty() {
+            let zones = group.zones.join(", ");
+            return Err(format!("Driver {} offers none of its instance types in {zones}.", group.driver));
+        }
+        for machine in round.active() {
+            zones.get_mut(&machine.spec.zone).into_iter().for_each(|machines| *machines += 1);
+        }
+        let mut shapes: BTreeMap<String, u32> = BTreeMap::new();
+        if choices.iter().any(|choice| choice.shape.max.is_some()) {
+            for machine in view.asg().machines().filter(|machine| machine.spec.driver == group.driver) {
+                *shapes.entry(machine.spec.shape.clone()).or_default() += 1;
+            }
+        }
+        let backoff = round.status.launch_backoff.as_ref().filter(holds);
+        Ok(Self { cluster, choices, backoff, zones, shapes })
+    }
+
+    /// The template version that new machines get.
+    pub(super) fn template(&self) -> Option<&(String, u32)> {
+        self.choices.first()?.spec.template.as_ref()
+    }
+
+    pub(super) fn has_zone(&self, zone: &str) -> bool {
+        self.zones.contains_key(zone)
+    }
+
+    /// Whether the driver has no room for another machine.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.backoff.is_some_and(|backoff| backoff.code == ErrorCode::Quota) || self.available().is_empty()
+    }
+
+    /// Why no choice is available.
+    pub(super) fn exhaustion(&self, now: Timestamp) -> Option<String> {
+        let choice = self.choices.iter().find(|choice| !self.is_available(choice))?;
+        let (shape, max) = (&choice.shape.name, choice.shape.max.unwrap_or_default());
+        Some(choice.sold_out.map_or_else(
+            || format!("Driver {} allows at most {max} machines of shape {shape}.", choice.spec.driver),
+            |backoff| paused(backoff, now),
+        ))
+    }
+
+    /// The available choices of each zone, the zone with the fewest machines first.
+    pub(super) fn available(&self) -> Vec<Vec<usize>> {
+        let mut zones: Vec<(&String, &u32)> = self.zones.iter().collect();
+        zones.sort_by_key(|(_, machines)| **machines);
+        let in_zone = |(zone, _): (&String, &u32)| {
+            let choices = self.choices.iter().enumerate();
+            let choices =
+                choices.filter(|(_, choice)| choice.spec.zone == *zone && self.is_available(choice));
+            choices.map(|(at, _)| at).collect::<Vec<usize>>()
+        };
+        zones.into_iter().map(in_zone).filter(|choices| !choices.is_empty()).collect()
+    }
+
+    /// Counts one more machine of a choice.
+    pub(super) fn take(&mut self, at: usize) {
+        let spec = &self.choices[at].spec;
+        *self.zones.entry(spec.zone.clone()).or_default() += 1;
+        *self.shapes.entry(spec.shape.clone()).or_default() += 1;
+    }
+
+    /// A machine for no particular task: of the type that it replaces, or else of the first type.
+    pub(super) fn take_any(&mut self, replaced: Option<&str>) -> Option<usize> {
+        let choices = self.available().into_iter().next()?;
+        let is_same = |at: &&usize| Some(self.choices[**at].spec.instance_type.as_str()) == replaced;
+        let at = *choices.iter().find(is_same).or_else(|| choices.first())?;
+        self.take(at);
+        Some(at)
+    }
+
+    /// When the next backoff ends.
+    pub(super) fn changes_at(&self) -> Option<Timestamp> {
+        let all = self.choices.iter().filter_map(|choice| choice.sold_out).chain(self.backoff);
+        all.filter_map(|backoff| backoff.until).min()
+    }
+
+    fn is_available(&self, choice: &Choice<'_>) -> bool {
+        let exist = self.shapes.get(&choice.shape.name).copied().unwrap_or(0);
+        choice.sold_out.is_none() && choice.shape.max.is_none_or(|max| exist < max)
+    }
+}

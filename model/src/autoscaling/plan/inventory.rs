@@ -1,0 +1,134 @@
+//! Compares the machines that a driver lists with those in the state.
+//!
+//! A driver is not believed against a connected agent, nor when it omits most machines: an API fault must not look like mass death.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::autoscaling::limits::ORPHANS;
+use crate::autoscaling::machine::{Cause, Machine, Phase};
+use crate::autoscaling::view::{is_connected, is_managed, pinned_by};
+use crate::autoscaling::{self, Driver, Retire, Step};
+use crate::command::Command;
+use crate::core::time::Timestamp;
+use crate::state::State;
+
+/// How long an orphan is reported before it is deleted. It is longer than any `create`.
+pub const ORPHAN_AGE: Duration = Duration::from_secs(25 * 60);
+/// How long a new machine may be missing from a list, which is eventually consistent in some clouds.
+const LIST_DELAY: Duration = Duration::from_secs(30);
+
+/// What a driver says about a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// It is starting or running.
+    Alive,
+    /// It will be interrupted at this time.
+    Noticed(Timestamp),
+    /// It is stopping or stopped.
+    Stopped,
+    /// It no longer exists.
+    Gone,
+}
+
+/// What follows from a list.
+#[derive(Debug, Default)]
+pub struct Findings<'a> {
+    /// Why the list is not believed. Nothing else is reported then.
+    pub problem: Option<String>,
+    /// The new value of `Driver::orphans`.
+    pub orphans: BTreeMap<String, Timestamp>,
+    /// The orphans to delete.
+    pub expired: Vec<String>,
+    /// Machines that are not listed as alive, with their regions. `get` must confirm it before [`observed`] is called.
+    pub doubtful: Vec<(&'a State, &'a Machine)>,
+}
+
+/// The machines of a driver in all regions.
+pub fn machines<'a>(whole: &'a State, driver: &'a str) -> impl Iterator<Item = (&'a State, &'a Machine)> {
+    let of_region = |region: &'a State| region.asg().machines().map(move |machine| (region, &**machine));
+    whole.every_region().flat_map(of_region).filter(move |(_, machine)| machine.spec.driver == driver)
+}
+
+/// Compares a list, by token, with a state that was read after it. The call began at `listed_at`.
+pub fn compare<'a>(
+    whole: &'a State,
+    driver: &'a Driver,
+    listed: &BTreeMap<String, Seen>,
+    listed_at: Timestamp,
+) -> Findings<'a> {
+    let is_expected = |machine: &Machine| match machine.phase {
+        Phase::Running | Phase::Joined | Phase::Draining => {
+            machine.driver_id.is_some() && listed_at.since(machine.created_at) >= LIST_DELAY
+        }
+        Phase::Planned | Phase::Creating | Phase::Deleting => false,
+    };
+    let expected: Vec<_> = machines(whole, &driver.name).filter(|(_, it)| is_expected(it)).collect();
+    let missing = expected.iter().filter(|(_, machine)| !listed.contains_key(&machine.id)).count();
+    if missing * 2 > expected.len() {
+        let problem =
+            format!("its list lacks {missing} of {} known machines, and is ignored", expected.len());
+        return Findings { problem: Some(problem), orphans: driver.orphans.clone(), ..Findings::default() };
+    }
+    // Two drivers may share a hypervisor, so a machine of any driver is known.
+    let is_known = |token: &str| whole.every_region().any(|region| region.asg().machine(token).is_some());
+    let orphans =
+        listed.iter().filter(|(token, seen)| **seen != Seen::Gone && !is_known(token)).take(ORPHANS);
+    let since = |token: &String| driver.orphans.get(token).copied().unwrap_or(listed_at);
+    let orphans: BTreeMap<String, Timestamp> =
+        orphans.map(|(token, _)| (token.clone(), since(token))).collect();
+    // After a restore an orphan may be a machine that is newer than the backup, with data on it.
+    let is_expired = |since: Timestamp| !whole.was_restored() && listed_at.since(since) >= ORPHAN_AGE;
+    let expired =
+        orphans.iter().filter(|(_, since)| is_expired(**since)).map(|(token, _)| token.clone()).collect();
+    let is_doubtful = |machine: &Machine| match listed.get(&machine.id) {
+        Some(seen) => *seen != Seen::Alive && machine.phase >= Phase::Running,
+        None => is_expected(machine),
+    };
+    let doubtful =
+        machines(whole, &driver.name).filter(|(_, it)| it.is_active() && is_doubtful(it)).collect();
+    Findings { problem: None, orphans, expired, doubtful }
+}
+
+/// What to do about a machine of the region `view` of which its driver has confirmed this.
+pub fn observed(view: &State, machine: &Machine, seen: Seen, now: Timestamp) -> Option<Command> {
+    let group = view.asg().group(&machine.group).filter(|_| machine.is_active())?;
+    let step = |step| {
+        Command::from(autoscaling::Command::Step {
+            group: group.name.clone(),
+            machine: machine.id.clone(),
+            step,
+        })
+    };
+    let retire = |cause, reason: &str, is_replaced: bool| {
+        Command::from(autoscaling::Command::Retire(Retire {
+            group: group.name.clone(),
+            generation: group.generation,
+            machines: vec![machine.id.clone()],
+            desired: group.desired.saturating_sub(u32::from(!is_replaced)),
+            cause,
+            reason: reason.to_owned(),
+        }))
+    };
+    let (cause, state) = match seen {
+        Seen::Alive => return None,
+        Seen::Noticed(deadline) => {
+            let retire = retire(Cause::Notice, "Its driver has announced an interruption.", true);
+            let deadline = deadline.min(now.plus(group.tuning.drain));
+            let both = Command::Together(vec![retire, step(Step::Drain { deadline })]);
+            return pinned_by(view, machine, now).is_none().then_some(both);
+        }
+        Seen::Stopped => (Cause::Unhealthy, "stopped"),
+        Seen::Gone => (Cause::Gone, "gone"),
+    };
+    if machine.is_starting() {
+        return Some(step(Step::LaunchFailed(format!(
+            "Machine {} was {state} before it joined.",
+            machine.id
+        ))));
+    }
+    let is_suspended =
+        ["HealthCheck", "ReplaceUnhealthy", "Terminate"].iter().any(|it| group.is_suspended(it));
+    (!is_suspended && !is_connected(view, machine))
+        .then(|| retire(cause, &format!("Its driver reports it {state}."), !is_managed(view, group)))
+}

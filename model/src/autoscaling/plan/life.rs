@@ -1,0 +1,127 @@
+//! The next step of each machine: join, drain, delete.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Round;
+use super::fleet::Fleet;
+use crate::autoscaling::Step;
+use crate::autoscaling::machine::{Cause, Machine, Phase};
+use crate::autoscaling::view::{host, is_connected, pinned_by, tasks};
+use crate::core::id::InstanceId;
+use crate::ecs::capacity_provider::ATTRIBUTE;
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::task::DesiredStatus;
+use crate::host;
+
+/// How long `create` is repeated. It covers a driver that restores a snapshot in 15 minutes.
+const CREATE_LIMIT: Duration = Duration::from_secs(20 * 60);
+/// How long after a drain's deadline a machine is deleted although tasks have not stopped. It covers the default
+/// deregistration delay of 300 s and the longest stop timeout of 120 s.
+const STOP_LIMIT: Duration = Duration::from_secs(420);
+/// The longest drain in a group that is being deleted.
+const FORCED_DRAIN: Duration = Duration::from_secs(60);
+
+impl<'a> Round<'a> {
+    pub(super) fn advance_machines(&mut self, hosts: &host::Tables) {
+        let is_joining = |machine: &&Machine| matches!(machine.phase, Phase::Creating | Phase::Running);
+        let mut joined: BTreeMap<&str, InstanceId> = BTreeMap::new();
+        if self.machines.iter().any(is_joining) {
+            joined.extend(hosts.all().filter_map(|host| Some((host.token_id.as_str(), host.instance?))));
+        }
+        let mut is_replaced = None;
+        for machine in self.machines.clone() {
+            let instances = machine.join_tokens.iter().filter_map(|token| joined.get(token.as_str()));
+            let instance = instances.copied().find(|id| self.view.instance(*id).is_some());
+            let step = match (machine.phase, machine.cause()) {
+                (Phase::Creating | Phase::Running, _) if instance.is_some() => {
+                    instance.map(|instance| Step::Joined { instance, provider: self.provider_name() })
+                }
+                (Phase::Planned | Phase::Creating | Phase::Running, None) => self.expire(machine),
+                (Phase::Planned | Phase::Creating | Phase::Running, Some(_)) => Some(Step::Delete),
+                (Phase::Joined, None) => self.reassign(machine),
+                (Phase::Joined | Phase::Draining, Some(cause)) => {
+                    self.remove(machine, cause, &mut is_replaced)
+                }
+                (Phase::Draining, None) | (Phase::Deleting, _) => None,
+            };
+            if let Some(step) = step {
+                self.step(machine, step);
+            }
+        }
+    }
+
+    /// The task of a machine that no service would replace, if managed scaling must wait for it.
+    pub(super) fn standalone_task(&self, machine: &Machine) -> Option<String> {
+        let mut running = tasks(self.view, machine).filter(|task| task.desired == DesiredStatus::Running);
+        let task = running.find(|task| task.service().is_none()).filter(|_| self.settings.is_scaling)?;
+        is_connected(self.view, machine)
+            .then(|| format!("Machine {} runs task {}, which belongs to no service.", machine.id, task.id))
+    }
+
+    pub(super) fn provider_name(&self) -> Option<String> {
+        self.provider.map(|provider| provider.name.clone())
+    }
+
+    fn expire(&mut self, machine: &Machine) -> Option<Step> {
+        let (limit, what) = match machine.phase {
+            Phase::Running => (self.group.tuning.join, "did not join"),
+            Phase::Planned | Phase::Creating | Phase::Joined | Phase::Draining | Phase::Deleting => {
+                (CREATE_LIMIT, "was not created")
+            }
+        };
+        self.has_come(machine.since.plus(limit)).then(|| {
+            Step::LaunchFailed(format!("Machine {} {what} within {} s.", machine.id, limit.as_secs()))
+        })
+    }
+
+    /// Without a provider of the group, the attribute is left to the operator.
+    fn reassign(&self, machine: &Machine) -> Option<Step> {
+        let provider = self.provider?;
+        let assigned = host(self.view, machine)?.custom_attributes.value(ATTRIBUTE);
+        (assigned != Some(&provider.name)).then(|| Step::Assign(self.provider_name()))
+    }
+
+    fn remove(&mut self, machine: &'a Machine, cause: Cause, is_replaced: &mut Option<bool>) -> Option<Step> {
+        let Some(instance) = host(self.view, machine).filter(|_| cause != Cause::Gone) else {
+            return Some(Step::Delete);
+        };
+        let standalone = || self.standalone_task(machine).filter(|_| cause == Cause::ScaleIn);
+        if let Some(reason) = pinned_by(self.view, machine, self.now).or_else(standalone) {
+            // A lost host keeps its volumes until it returns or they are released.
+            return instance.connected.then_some(Step::Keep(reason));
+        }
+        if machine.phase == Phase::Joined {
+            let waits = matches!(cause, Cause::Refresh | Cause::Outdated)
+                && !*is_replaced.get_or_insert_with(|| self.may_drain_outdated());
+            return (!waits).then(|| self.drain());
+        }
+        if instance.status == InstanceStatus::Active {
+            return Some(self.drain());
+        }
+        let is_empty = self.view.tasks_on(instance.id).all(|task| task.is_stopped());
+        let deadline = instance.drain.as_ref().and_then(|drain| drain.deadline);
+        let limit = deadline.unwrap_or_else(|| machine.since.plus(self.group.tuning.drain)).plus(STOP_LIMIT);
+        (is_empty || !instance.connected || self.has_come(limit)).then_some(Step::Delete)
+    }
+
+    fn drain(&self) -> Step {
+        let time = match (self.settings.drains, self.group.is_deleting) {
+            (false, _) => Duration::ZERO,
+            (true, true) => self.group.tuning.drain.min(FORCED_DRAIN),
+            (true, false) => self.group.tuning.drain,
+        };
+        Step::Drain { deadline: self.now.plus(time) }
+    }
+
+    /// Whether the replacements are in service, or the driver has no room for them and the refresh may go without.
+    fn may_drain_outdated(&mut self) -> bool {
+        if self.group.is_deleting || self.is_at_rest() {
+            return true;
+        }
+        let refresh = self.view.asg().active_refresh(&self.group.name);
+        refresh.is_some_and(|refresh| refresh.min_healthy_percent < 100 && refresh.max_healthy_percent <= 100)
+            && !self.machines.iter().any(|machine| machine.is_starting())
+            && Fleet::new(self).is_ok_and(|fleet| fleet.is_exhausted())
+    }
+}

@@ -1,0 +1,227 @@
+//! Packs tasks onto hosts, real or planned, with the placer's own conditions.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::core::id::TaskDefinitionKey;
+use crate::ecs::container_instance::ContainerInstance;
+use crate::ecs::placement::PlacementRules;
+use crate::ecs::placement::refusal::Reason;
+use crate::ecs::resource::Requirements;
+use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
+use crate::ecs::task_definition::Facts;
+use crate::ecs::view::capacity_provider::rules_of;
+use crate::ecs::view::fit::{Conditions, Situation};
+use crate::state::State;
+
+/// The kinds of tasks that one new machine chooses from. It bounds the cost when every task is different.
+const SAMPLE: usize = 256;
+
+/// Tasks that the placer cannot tell apart.
+pub(super) struct Kind<'a> {
+    /// One of them.
+    pub(super) task: &'a Task,
+    pub(super) facts: &'a Facts,
+    rules: Cow<'a, PlacementRules>,
+    count: u32,
+}
+
+/// Kinds of tasks, largest first, and how many of each have no place yet.
+pub(super) struct Packer<'a> {
+    view: &'a State,
+    pub(super) kinds: &'a [Kind<'a>],
+    conditions: Vec<Conditions<'a>>,
+    pub(super) left: Vec<u32>,
+}
+
+/// A host and what has been packed onto it.
+#[derive(Clone)]
+pub(super) struct Bin<'a> {
+    pub(super) instance: &'a ContainerInstance,
+    held: Requirements,
+    /// Tasks by kind.
+    pub(super) taken: BTreeMap<usize, u32>,
+    tasks: u32,
+}
+
+/// Groups tasks into kinds.
+pub(super) fn kinds<'a>(view: &'a State, tasks: impl IntoIterator<Item = &'a Task>) -> Vec<Kind<'a>> {
+    let mut known: BTreeMap<(&TaskDefinitionKey, &str, u32, u32), Vec<Kind<'a>>> = BTreeMap::new();
+    for task in tasks {
+        let Some(definition) = view.task_definition(&task.definition) else { continue };
+        let key = (&task.definition, &*task.group, task.needs.cpu_units, task.needs.memory_mib);
+        let (similar, rules) = (known.entry(key).or_default(), rules_of(task, view));
+        match similar.iter_mut().find(|kind| kind.task.needs == task.needs && kind.rules == rules) {
+            Some(kind) => kind.count += 1,
+            None => similar.push(Kind { task, facts: &definition.facts, rules, count: 1 }),
+        }
+    }
+    let mut kinds: Vec<Kind<'a>> = known.into_values().flatten().collect();
+    kinds.sort_by_key(|kind| std::cmp::Reverse(size(&kind.task.needs)));
+    kinds
+}
+
+/// One number for CPU and memory, in which a core weighs as much as 2 GiB.
+pub(super) fn size(needs: &Requirements) -> u64 {
+    u64::from(needs.cpu_units) * 2 + u64::from(needs.memory_mib)
+}
+
+/// Whether a task frees its resources within its stop timeout. One that still drains connections may take much longer.
+fn is_ending(task: &Task) -> bool {
+    !task.is_stopped() && task.observed.last_status >= TaskStatus::Stopping
+}
+
+// === impl Bin ===
+
+impl<'a> Bin<'a> {
+    /// A host with the tasks that stay, and with room set aside for the daemons that it lacks.
+    pub(super) fn new(view: &State, instance: &'a ContainerInstance) -> Self {
+        let mut held = instance.held.clone();
+        view.tasks_on(instance.id).filter(|task| is_ending(task)).for_each(|task| held.subtract(&task.held));
+        for daemon in view.daemons_in(&instance.cluster) {
+            let definition =
+                daemon.primary().and_then(|primary| view.task_definition(&primary.task_definition));
+            let Some(facts) = definition.map(|definition| &definition.facts) else { continue };
+            let mut running =
+                view.tasks_on(instance.id).filter(|task| task.desired == DesiredStatus::Running);
+            if !running.any(|task| !task.is_stopped() && task.service().as_ref() == Some(&daemon.key))
+                && Conditions::new(facts, &daemon.placement.constraints).match_instance(view, instance)
+            {
+                held.add(&facts.requirements());
+            }
+        }
+        Self { instance, held, taken: BTreeMap::new(), tasks: 0 }
+    }
+
+    /// Allows CPU and memory to be filled only to this percentage.
+    pub(super) fn up_to(mut self, percent: u32) -> Self {
+        let spare = |total: u32| total.div_ceil(100).saturating_mul(100 - percent);
+        let capacity = &self.instance.capacity;
+        let (cpu_units, memory_mib) = (spare(capacity.cpu_units), spare(capacity.memory_mib));
+        self.held.add(&Requirements { cpu_units, memory_mib, ..Requirements::default() });
+        self
+    }
+
+    fn free(&self) -> (u32, u32) {
+        let capacity = &self.instance.capacity;
+        let cpu_units = capacity.cpu_units.saturating_sub(self.held.cpu_units);
+        (cpu_units, capacity.memory_mib.saturating_sub(self.held.memory_mib))
+    }
+
+    fn has_room(&self, needs: &Requirements) -> bool {
+        let (cpu_units, memory_mib) = self.free();
+        needs.cpu_units <= cpu_units && needs.memory_mib <= memory_mib
+    }
+
+    /// How well a task uses what is free: the dot product of both, as shares of the capacity.
+    fn affinity(&self, needs: &Requirements) -> f64 {
+        let term = |needed: u32, free: u32, total: u32| {
+            f64::from(needed) * f64::from(free) / f64::from(total.max(1)).powi(2)
+        };
+        let (capacity, (cpu_units, memory_mib)) = (&self.instance.capacity, self.free());
+        term(needs.cpu_units, cpu_units, capacity.cpu_units)
+            + term(needs.memory_mib, memory_mib, capacity.memory_mib)
+    }
+
+    fn take(&mut self, kind: usize, needs: &Requirements) {
+        self.held.add(needs);
+        *self.taken.entry(kind).or_default() += 1;
+        self.tasks += 1;
+    }
+}
+
+// === impl Packer ===
+
+impl<'a> Packer<'a> {
+    pub(super) fn new(view: &'a State, kinds: &'a [Kind<'a>]) -> Self {
+        let conditions = |kind: &'a Kind<'a>| {
+            let service = kind.task.service().and_then(|key| view.service(&key)).map(AsRef::as_ref);
+            let conditions = Conditions::new(kind.facts, &kind.rules.constraints);
+            conditions.in_state(view, &kind.task.cluster, service, kind.facts)
+        };
+        let left = kinds.iter().map(|kind| kind.count).collect();
+        Self { view, kinds, conditions: kinds.iter().map(conditions).collect(), left }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.left.iter().all(|left| *left == 0)
+    }
+
+    /// Puts the largest tasks that fit into the free space of a host. Returns whether any did.
+    pub(super) fn top_up(&mut self, mut bin: Bin<'_>) -> bool {
+        for kind in 0..self.kinds.len() {
+            while self.left[kind] > 0 && self.admits(&bin, kind) {
+                bin.take(kind, &self.kinds[kind].task.needs);
+                self.left[kind] -= 1;
+            }
+        }
+        bin.tasks > 0
+    }
+
+    /// The kinds of which an empty machine can take a task.
+    pub(super) fn admissible(&self, bin: &Bin<'_>) -> Vec<usize> {
+        (0..self.kinds.len()).filter(|kind| self.admits(bin, *kind)).collect()
+    }
+
+    /// Tries to fill an empty machine, each time with the task that suits its free space best.
+    pub(super) fn fill<'b>(&self, mut bin: Bin<'b>, admissible: &mut Vec<usize>) -> Bin<'b> {
+        admissible.retain(|kind| self.left[*kind] > 0);
+        let stride = admissible.len().div_ceil(SAMPLE).max(1);
+        let sampled = admissible.iter().step_by(stride);
+        let mut open: Vec<(usize, u32)> = sampled.map(|kind| (*kind, self.left[*kind])).collect();
+        let needs = |kind: usize| &self.kinds[kind].task.needs;
+        loop {
+            open.retain(|(kind, left)| *left > 0 && bin.has_room(needs(*kind)));
+            let scored = open.iter_mut().map(|entry| (bin.affinity(needs(entry.0)), entry));
+            let Some((_, (kind, left))) = scored.max_by(|one, other| one.0.total_cmp(&other.0)) else {
+                return bin;
+            };
+            if self.admits(&bin, *kind) {
+                bin.take(*kind, needs(*kind));
+                *left -= 1;
+            } else {
+                *left = 0;
+            }
+        }
+    }
+
+    /// How much a filled machine has taken.
+    pub(super) fn load(&self, bin: &Bin<'_>) -> u64 {
+        let load =
+            |(kind, count): (&usize, &u32)| (size(&self.kinds[*kind].task.needs) + 1) * u64::from(*count);
+        bin.taken.iter().map(load).sum()
+    }
+
+    /// Counts the tasks of a filled machine as placed.
+    pub(super) fn commit(&mut self, taken: &BTreeMap<usize, u32>) {
+        for (kind, count) in taken {
+            self.left[*kind] -= count;
+        }
+    }
+
+    /// What keeps a task of this kind off a host.
+    pub(super) fn obstacle(&self, bin: &Bin<'_>, kind: usize) -> Option<Reason> {
+        let task = self.kinds[kind].task;
+        let in_group = |other: &Task| other.group == task.group && other.cluster == task.cluster;
+        let packed = bin.taken.iter().filter(|(other, _)| in_group(self.kinds[**other].task));
+        let packed: u32 = packed.map(|(_, count)| *count).sum();
+        let has_one = self.conditions[kind].is_distinct()
+            && self
+                .view
+                .tasks_on(bin.instance.id)
+                .any(|other| !other.is_stopped() && !is_ending(other) && in_group(other));
+        let known = Situation::of(self.view, bin.instance);
+        let situation = Situation {
+            held: &bin.held,
+            tasks: known.tasks + bin.tasks,
+            group: packed + u32::from(has_one),
+            placed_group: (packed > 0).then_some(&*task.group),
+            ..known
+        };
+        self.conditions[kind].first_reason(&situation, &task.needs)
+    }
+
+    fn admits(&self, bin: &Bin<'_>, kind: usize) -> bool {
+        bin.has_room(&self.kinds[kind].task.needs) && self.obstacle(bin, kind).is_none()
+    }
+}

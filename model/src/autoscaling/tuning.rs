@@ -1,0 +1,108 @@
+//! Berth's own settings of a group. They are tags, so that every AWS tool can set them.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Selects the group's driver.
+pub const DRIVER_TAG: &str = "berth:driver";
+/// `true` makes the group grow for Fargate tasks.
+pub const FARGATE_TAG: &str = "berth:fargate";
+/// See [`Tuning::idle`].
+pub const IDLE_TAG: &str = "berth:idle-seconds";
+/// See [`Tuning::settle`].
+pub const SETTLE_TAG: &str = "berth:settle-seconds";
+/// See [`Tuning::consolidation`]. `off` disables it.
+pub const CONSOLIDATION_TAG: &str = "berth:consolidation-seconds";
+/// See [`Tuning::drain`].
+pub const DRAIN_TAG: &str = "berth:drain-seconds";
+/// See [`Tuning::join`].
+pub const JOIN_TAG: &str = "berth:join-seconds";
+/// See [`Tuning::unhealthy`].
+pub const UNHEALTHY_TAG: &str = "berth:unhealthy-seconds";
+
+/// AWS lets a terminating instance drain for 48 hours.
+const LONGEST_S: u64 = 48 * 3600;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tuning {
+    /// Whether it grows for Fargate tasks.
+    pub backs_fargate: bool,
+    /// How long a machine must be empty before managed scaling removes it.
+    pub idle: Duration,
+    /// How long managed scaling leaves a new machine alone.
+    pub settle: Duration,
+    /// How long a machine's tasks must fit on the others before they are moved.
+    pub consolidation: Option<Duration>,
+    /// When the tasks that are left on a draining machine are stopped.
+    pub drain: Duration,
+    /// How long a machine may take to join after it was created.
+    pub join: Duration,
+    /// How long a host may be lost before its machine is replaced.
+    pub unhealthy: Duration,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            backs_fargate: false,
+            idle: Duration::from_secs(300),
+            settle: Duration::from_secs(600),
+            consolidation: Some(Duration::from_secs(60)),
+            drain: Duration::from_secs(900),
+            join: Duration::from_secs(600),
+            unhealthy: Duration::from_secs(300),
+        }
+    }
+}
+
+// === impl Tuning ===
+
+impl Tuning {
+    /// Reads the `berth:` tags among these. The error is a sentence for the caller.
+    pub fn of<'a>(tags: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
+        let mut tuning = Self::default();
+        for (key, value) in tags.into_iter().filter(|(key, _)| key.starts_with("berth:")) {
+            let seconds = |least: u64| match value.parse() {
+                Ok(seconds) if (least..=LONGEST_S).contains(&seconds) => Ok(Duration::from_secs(seconds)),
+                Ok(_) | Err(_) => Err(format!("The tag {key} must be a number from {least} to {LONGEST_S}.")),
+            };
+            match key {
+                DRIVER_TAG => {}
+                FARGATE_TAG => {
+                    let wrong = |_| format!("The tag {key} must be true or false.");
+                    tuning.backs_fargate = value.parse().map_err(wrong)?;
+                }
+                IDLE_TAG => tuning.idle = seconds(0)?,
+                SETTLE_TAG => tuning.settle = seconds(0)?,
+                CONSOLIDATION_TAG => {
+                    tuning.consolidation = (value != "off").then(|| seconds(0)).transpose()?
+                }
+                DRAIN_TAG => tuning.drain = seconds(0)?,
+                JOIN_TAG => tuning.join = seconds(1)?,
+                UNHEALTHY_TAG => tuning.unhealthy = seconds(0)?,
+                _ => {
+                    return Err(format!(
+                        "The tag {key:.128} is not a setting, and the prefix berth: is reserved."
+                    ));
+                }
+            }
+        }
+        Ok(tuning)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_set_the_timers_and_a_misspelled_one_is_an_error() {
+        let tuning = Tuning::of([(IDLE_TAG, "5"), (CONSOLIDATION_TAG, "off"), ("team", "x")]).unwrap();
+        assert_eq!(tuning, Tuning { idle: Duration::from_secs(5), consolidation: None, ..Tuning::default() });
+        for wrong in [(IDLE_TAG, "-1"), (JOIN_TAG, "0"), (FARGATE_TAG, "yes"), ("berth:idle", "5")] {
+            assert!(Tuning::of([wrong]).unwrap_err().contains(wrong.0), "{wrong:?}");
+        }
+    }
+}

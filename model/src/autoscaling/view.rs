@@ -1,0 +1,93 @@
+//! Queries about groups and their machines.
+
+use std::sync::Arc;
+
+use super::{Group, Machine};
+use crate::core::id::InstanceId;
+use crate::core::time::Timestamp;
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::task::{DesiredStatus, Task};
+use crate::ecs::view::capacity_provider::{self, Settings};
+use crate::state::State;
+
+pub mod launch;
+pub(crate) mod zone;
+
+/// The ARN of a group.
+pub fn arn(group: &Group, view: &State) -> String {
+    let scope = view.scope();
+    format!(
+        "arn:{}:autoscaling:{}:{}:autoScalingGroup:{}:autoScalingGroupName/{}",
+        scope.partition, scope.region, scope.account, group.id, group.name
+    )
+}
+
+/// The machine of a container instance.
+pub fn machine_of(view: &State, instance: InstanceId) -> Option<&Arc<Machine>> {
+    let name = view.instance(instance)?.spec.ec2_instance_id();
+    view.asg().machine(name).filter(|machine| machine.instance == Some(instance))
+}
+
+/// The container instance of a machine, unless it was deregistered.
+pub fn host<'a>(view: &'a State, machine: &Machine) -> Option<&'a ContainerInstance> {
+    let instance = view.instance(machine.instance?)?;
+    (instance.status != InstanceStatus::Inactive).then_some(instance)
+}
+
+/// Whether the machine's agent is connected.
+pub fn is_connected(view: &State, machine: &Machine) -> bool {
+    host(view, machine).is_some_and(|instance| instance.connected)
+}
+
+/// The tasks of a machine that have not stopped, without those of daemons.
+pub fn tasks<'a>(view: &'a State, machine: &Machine) -> impl Iterator<Item = &'a Task> + use<'a> {
+    let all = machine.instance.into_iter().flat_map(move |instance| view.tasks_on(instance));
+    all.map(AsRef::as_ref).filter(move |task| !task.is_stopped() && !is_daemon(view, task))
+}
+
+/// Whether a task belongs to a daemon.
+pub(super) fn is_daemon(view: &State, task: &Task) -> bool {
+    task.service().and_then(|key| view.service(&key)).is_some_and(|service| service.is_daemon())
+}
+
+/// How a group is scaled: by its capacity provider's settings. One that backs Fargate always has managed scaling.
+pub fn settings(view: &State, group: &Group) -> Settings {
+    let provider = capacity_provider::of_group(view, &group.name).map(capacity_provider::settings);
+    let mut settings = provider.unwrap_or(Settings {
+        is_scaling: false,
+        target_percent: 100,
+        min_step: 1,
+        max_step: u32::MAX,
+        protects: false,
+        drains: true,
+        idle: None,
+    });
+    settings.is_scaling |= group.tuning.backs_fargate;
+    settings
+}
+
+/// Whether waiting tasks and idle machines determine the group's size.
+pub fn is_managed(view: &State, group: &Group) -> bool {
+    settings(view, group).is_scaling
+}
+
+/// Whether a machine is protected from scale-in. With managed termination protection it is exactly while it has tasks.
+pub fn is_protected(view: &State, machine: &Machine) -> bool {
+    let is_managed = view.asg().group(&machine.group).is_some_and(|group| settings(view, group).protects);
+    if is_managed { tasks(view, machine).next().is_some() } else { machine.is_protected }
+}
+
+/// The persistent volume or the protected task that forbids the removal of a machine, as a sentence.
+pub fn pinned_by(view: &State, machine: &Machine, now: Timestamp) -> Option<String> {
+    let instance = host(view, machine)?;
+    if let Some(volume) = view.volumes().find(|volume| volume.host == Some(instance.id)) {
+        return Some(format!(
+            "Machine {} has the persistent volume {}. Move, release or delete the volume first.",
+            machine.id, volume.name
+        ));
+    }
+    let is_protected =
+        |task: &&Task| task.desired == DesiredStatus::Running && view.protected_until(task.id, now).is_some();
+    let task = tasks(view, machine).find(is_protected).filter(|_| instance.connected)?;
+    Some(format!("Machine {} runs task {}, which is protected from scale-in.", machine.id, task.id))
+}
