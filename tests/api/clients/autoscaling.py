@@ -101,7 +101,7 @@ for wrong in ["cron(0 20 * * ?)", "daily"]:
 
 # What the clock asks for happens, and is told.
 start = datetime.now(timezone.utc).replace(microsecond=0)
-soon = (start + timedelta(seconds=3)).strftime("at(%Y-%m-%dT%H:%M:%S)")
+soon = (start + timedelta(seconds=8)).strftime("at(%Y-%m-%dT%H:%M:%S)")
 action = {**RESOURCE, "ScheduledActionName": "now", "Schedule": soon}
 scaling.put_scheduled_action(**action, ScalableTargetAction={"MinCapacity": 3})
 

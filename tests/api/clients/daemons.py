@@ -97,9 +97,9 @@ baking = ecs.update_daemon(daemonTaskDefinitionArn=third, **quickly | watched)
 until("the new revision runs", lambda: running() == [(hosts[2], third)])
 cloudwatch.set_alarm_state(AlarmName="lost", StateValue="ALARM", StateReason="test")
 assert rolls_back(baking)["alarms"]["triggeredAlarmNames"] == ["lost"]
-assert running() == [(hosts[0], first), (hosts[1], first)]
+until("the old revision runs again", lambda: running() == [(hosts[0], first), (hosts[1], first)])
 succeeds(ecs.update_daemon(daemonTaskDefinitionArn=third, **quickly))
-assert running() == [(hosts[2], third)]
+until("only the new provider has it", lambda: running() == [(hosts[2], third)])
 history = ecs.list_daemon_deployments(daemonArn=daemon, maxResults=3)
 history = history["daemonDeployments"] + ecs.list_daemon_deployments(daemonArn=daemon, nextToken=history["nextToken"])["daemonDeployments"]
 assert [it["status"] for it in history] == ["SUCCESSFUL", "ROLLBACK_SUCCESSFUL", "ROLLBACK_SUCCESSFUL", "SUCCESSFUL"], history

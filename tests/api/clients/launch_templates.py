@@ -102,6 +102,7 @@ arn = asg.put_scaling_policy(**GROUP, **simple)["PolicyARN"]
 alarm = {"Namespace": "Shop", "MetricName": "none", "Statistic": "Sum", "Period": 60, "EvaluationPeriods": 1, "Threshold": 1}
 cloudwatch.put_metric_alarm(AlarmName="silent", **alarm, ComparisonOperator="LessThanThreshold", TreatMissingData="breaching", AlarmActions=[arn])
 until("the host joins", lambda: ecs.list_container_instances(cluster="shop", filter="attribute:disk == ssd")["containerInstanceArns"])
+until("its machine is in service", lambda: [it["LifecycleState"] for it in asg.describe_auto_scaling_instances()["AutoScalingInstances"]] == ["InService"])
 (reservation,) = ec2.describe_instances(Filters=[{"Name": "tag:aws:autoscaling:groupName", "Values": ["web"]}])["Reservations"]
 (instance,) = reservation["Instances"]
 assert (instance["InstanceType"], instance["ImageId"], instance["SubnetId"]) == ("t3.medium", two["ImageId"], subnets[1]["SubnetId"]), instance
