@@ -1,0 +1,60 @@
+//! Certificates. Berth validates them itself, so no validation record is created.
+
+use serde_json::json;
+
+use super::json::{at, text};
+use super::spec::Source::{Id, Path};
+use super::spec::{BASE, Call, Delete, Edit, Read, Spec, Tagging};
+use super::step::Step;
+use super::{Progress, limits, tag};
+use crate::api::Failure;
+
+pub(super) const TYPES: &[Spec] = &[CERTIFICATE];
+
+const CERTIFICATE: Spec = Spec {
+    name: "AWS::CertificateManager::Certificate",
+    service: "acm",
+    mutable: "Tags",
+    immutable: "DomainName KeyAlgorithm SubjectAlternativeNames ValidationMethod",
+    no_effect: "CertificateExport CertificateTransparencyLoggingPreference DomainValidationOptions",
+    required: "DomainName",
+    check: |r| {
+        let is_hidden = r["CertificateTransparencyLoggingPreference"] == "DISABLED";
+        is_hidden.then(|| "Certificate transparency logging cannot be disabled.".to_owned())
+    },
+    create: Some(Read::At(
+        Call("RequestCertificate", |r| {
+            r.except("", json!({"IdempotencyToken": r.token(), "Tags": r.tags()}))
+        }),
+        "CertificateArn",
+    )),
+    id: Path(""),
+    attributes: &[("CertificateArn", Id)],
+    tags: Some(Tagging {
+        read: Read::At(Call("ListTagsForCertificate", |r| json!({"CertificateArn": r.id()})), "Tags"),
+        put: Edit("AddTagsToCertificate", |r, tags| json!({"CertificateArn": r.id(), "Tags": tags})),
+        remove: Edit(
+            "RemoveTagsFromCertificate",
+            |r, keys| json!({"CertificateArn": r.id(), "Tags": tag::keys(keys)}),
+        ),
+    }),
+    wait: Some(|r, _| Box::pin(wait(r))),
+    delete: Delete::Once(Call("DeleteCertificate", |r| json!({"CertificateArn": r.id()}))),
+    ..BASE
+};
+
+/// A listener can use only a certificate that is issued.
+async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
+    let described = r.call("DescribeCertificate", json!({"CertificateArn": r.id()})).await?;
+    let (status, reason) =
+        (at(&described, "Certificate/Status"), at(&described, "Certificate/FailureReason"));
+    match status.as_str() {
+        Some("PENDING_VALIDATION") if r.context.elapsed < limits::ISSUANCE => {
+            Ok(Progress::Waiting("Waiting for the certificate to be issued.".to_owned()))
+        }
+        Some("PENDING_VALIDATION" | "FAILED" | "VALIDATION_TIMED_OUT") => {
+            Err(Failure::new(format!("The certificate was not issued. {}", text(reason))))
+        }
+        _ => Ok(Progress::Done),
+    }
+}

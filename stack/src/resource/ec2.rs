@@ -1,0 +1,287 @@
+//! EC2: VPCs, subnets, gateways and endpoints. Routing, security groups and launch templates have their own modules.
+//!
+//! EC2's members go by their wire names, such as `TagSpecification` and `vpcSet`. Most resources have no name, so a repeated
+//! creation finds them by the tag with the step's token.
+
+use serde_json::{Value, json};
+
+use super::json::{at, find, is_true, list, merged};
+use super::spec::Part::{Items, Setting, Update, When};
+use super::spec::Source::{Derived, Id, Path};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, Tagging};
+use super::step::Step;
+use super::{Physical, Progress, tag};
+use crate::api::Failure;
+
+mod launch_template;
+mod route;
+pub(super) mod security_group;
+
+pub(super) const TYPES: &[Spec] = &[
+    EIP,
+    INTERNET_GATEWAY,
+    launch_template::LAUNCH_TEMPLATE,
+    NAT_GATEWAY,
+    route::NETWORK_ACL,
+    route::NETWORK_ACL_ENTRY,
+    route::ROUTE,
+    route::ROUTE_TABLE,
+    security_group::SECURITY_GROUP,
+    security_group::EGRESS,
+    security_group::INGRESS,
+    SUBNET,
+    route::NETWORK_ACL_ASSOCIATION,
+    route::ROUTE_TABLE_ASSOCIATION,
+    VPC,
+    VPC_CIDR_BLOCK,
+    VPC_ENDPOINT,
+    GATEWAY_ATTACHMENT,
+];
+
+const UNTAGGED: Spec = Spec { service: "ec2", ..BASE };
+
+const EC2: Spec = Spec {
+    tags: Some(Tagging {
+        read: Read::At(Call("DescribeTags", |r| filters(&[("resource-id", json!(r.id()))])), "tagSet"),
+        put: Edit("CreateTags", |r, tags| json!({"ResourceId": [r.id()], "Tag": tags})),
+        remove: Edit("DeleteTags", |r, keys| json!({"ResourceId": [r.id()], "Tag": tag::keys(keys)})),
+    }),
+    ..UNTAGGED
+};
+
+const VPC: Spec = Spec {
+    name: "AWS::EC2::VPC",
+    mutable: "EnableDnsHostnames EnableDnsSupport Tags",
+    immutable: "CidrBlock InstanceTenancy",
+    required: "CidrBlock",
+    survives: |property, old, new| {
+        property == "InstanceTenancy" && [old, new].iter().all(|it| it.is_null() || *it == "default")
+    },
+    find: Find::ByToken(Read::At(Call("DescribeVpcs", by_token), "vpcSet/0")),
+    create: Some(Read::At(
+        Call("CreateVpc", |r| r.only("CidrBlock InstanceTenancy", tagged(r, "vpc"))),
+        "vpc",
+    )),
+    id: Path("vpcId"),
+    attributes: &[
+        ("CidrBlock", Path("cidrBlock")),
+        (
+            "CidrBlockAssociations",
+            Derived(|_, vpc| {
+                list(&vpc["cidrBlockAssociationSet"]).iter().map(|it| it["associationId"].clone()).collect()
+            }),
+        ),
+        ("DefaultNetworkAcl", Path("defaultNetworkAcl")),
+        ("DefaultSecurityGroup", Path("defaultSecurityGroup")),
+        ("Ipv6CidrBlocks", Derived(|_, _| json!([]))),
+        ("VpcId", Id),
+    ],
+    parts: &[
+        Setting(
+            "EnableDnsSupport",
+            Call(
+                "ModifyVpcAttribute",
+                |r| json!({"VpcId": r.id(), "EnableDnsSupport": {"Value": r.or("EnableDnsSupport", true)}}),
+            ),
+        ),
+        Setting(
+            "EnableDnsHostnames",
+            Call(
+                "ModifyVpcAttribute",
+                |r| json!({"VpcId": r.id(), "EnableDnsHostnames": {"Value": r.or("EnableDnsHostnames", false)}}),
+            ),
+        ),
+        When("CidrBlock", |r, physical| Box::pin(read_defaults(r, physical))),
+    ],
+    delete: Delete::Once(Call("DeleteVpc", |r| json!({"VpcId": r.id()}))),
+    ..EC2
+};
+
+const VPC_CIDR_BLOCK: Spec = Spec {
+    name: "AWS::EC2::VPCCidrBlock",
+    immutable: "CidrBlock VpcId",
+    required: "VpcId",
+    find: Find::ByName(Read::Select(Call("DescribeVpcs", |r| json!({"VpcId": [r["VpcId"]]})), |r, all| {
+        find(
+            at(all, "vpcSet/0/cidrBlockAssociationSet"),
+            "cidrBlock",
+            r["CidrBlock"].as_str().unwrap_or_default(),
+        )
+    })),
+    create: Some(Read::At(
+        Call("AssociateVpcCidrBlock", |r| r.except("", Value::Null)),
+        "cidrBlockAssociation",
+    )),
+    id: Path("associationId"),
+    attributes: &[("Id", Id)],
+    delete: Delete::Once(Call("DisassociateVpcCidrBlock", |r| json!({"AssociationId": r.id()}))),
+    ..UNTAGGED
+};
+
+const SUBNET: Spec = Spec {
+    name: "AWS::EC2::Subnet",
+    mutable: "MapPublicIpOnLaunch Tags",
+    immutable: "AvailabilityZone AvailabilityZoneId CidrBlock VpcId",
+    no_effect: "PrivateDnsNameOptionsOnLaunch",
+    required: "CidrBlock VpcId",
+    find: Find::ByToken(Read::At(Call("DescribeSubnets", by_token), "subnetSet/0")),
+    create: Some(Read::At(
+        Call("CreateSubnet", |r| r.except("MapPublicIpOnLaunch Tags", tagged(r, "subnet"))),
+        "subnet",
+    )),
+    id: Path("subnetId"),
+    attributes: &[
+        ("AvailabilityZone", Path("availabilityZone")),
+        ("AvailabilityZoneId", Path("availabilityZoneId")),
+        ("CidrBlock", Path("cidrBlock")),
+        ("Ipv6CidrBlocks", Derived(|_, _| json!([]))),
+        ("SubnetId", Id),
+        ("VpcId", Path("vpcId")),
+    ],
+    parts: &[Setting(
+        "MapPublicIpOnLaunch",
+        Call(
+            "ModifySubnetAttribute",
+            |r| json!({"SubnetId": r.id(), "MapPublicIpOnLaunch": {"Value": r.or("MapPublicIpOnLaunch", false)}}),
+        ),
+    )],
+    delete: Delete::Once(Call("DeleteSubnet", |r| json!({"SubnetId": r.id()}))),
+    ..EC2
+};
+
+const INTERNET_GATEWAY: Spec = Spec {
+    name: "AWS::EC2::InternetGateway",
+    mutable: "Tags",
+    find: Find::ByToken(Read::At(Call("DescribeInternetGateways", by_token), "internetGatewaySet/0")),
+    create: Some(Read::At(
+        Call("CreateInternetGateway", |r| tagged(r, "internet-gateway")),
+        "internetGateway",
+    )),
+    id: Path("internetGatewayId"),
+    attributes: &[("InternetGatewayId", Id)],
+    delete: Delete::Once(Call("DeleteInternetGateway", |r| json!({"InternetGatewayId": r.id()}))),
+    ..EC2
+};
+
+const GATEWAY_ATTACHMENT: Spec = Spec {
+    name: "AWS::EC2::VPCGatewayAttachment",
+    mutable: "InternetGatewayId",
+    immutable: "VpcId",
+    required: "InternetGatewayId VpcId",
+    id: Derived(|r, _| json!(format!("IGW|{}", r["VpcId"].as_str().unwrap_or_default()))),
+    attributes: &[("AttachmentType", Derived(|_, _| json!("IGW")))],
+    parts: &[Items(Set {
+        items: |r| r.items("InternetGatewayId"),
+        key: "",
+        add: Edit("AttachInternetGateway", |r, id| json!({"InternetGatewayId": id, "VpcId": r["VpcId"]})),
+        remove: Edit("DetachInternetGateway", |r, id| json!({"InternetGatewayId": id, "VpcId": r["VpcId"]})),
+        is_undone: true,
+    })],
+    ..UNTAGGED
+};
+
+const EIP: Spec = Spec {
+    name: "AWS::EC2::EIP",
+    mutable: "Tags",
+    immutable: "Domain",
+    survives: |_, _, _| true,
+    find: Find::ByToken(Read::At(Call("DescribeAddresses", by_token), "addressesSet/0")),
+    create: Some(Read::At(Call("AllocateAddress", |r| r.only("Domain", tagged(r, "elastic-ip"))), "")),
+    id: Path("allocationId"),
+    attributes: &[("AllocationId", Id), ("PublicIp", Path("publicIp")), ("Ref", Path("publicIp"))],
+    delete: Delete::Once(Call("ReleaseAddress", |r| json!({"AllocationId": r.id()}))),
+    ..EC2
+};
+
+const NAT_GATEWAY: Spec = Spec {
+    name: "AWS::EC2::NatGateway",
+    mutable: "Tags",
+    immutable: "AllocationId ConnectivityType PrivateIpAddress SubnetId",
+    no_effect: "MaxDrainDurationSeconds",
+    required: "SubnetId",
+    find: Find::ByToken(Read::At(Call("DescribeNatGateways", by_token), "natGatewaySet/0")),
+    create: Some(Read::At(
+        Call("CreateNatGateway", |r| r.except("Tags", tagged(r, "natgateway"))),
+        "natGateway",
+    )),
+    id: Path("natGatewayId"),
+    attributes: &[("NatGatewayId", Id)],
+    delete: Delete::Once(Call("DeleteNatGateway", |r| json!({"NatGatewayId": r.id()}))),
+    ..EC2
+};
+
+const VPC_ENDPOINT: Spec = Spec {
+    name: "AWS::EC2::VPCEndpoint",
+    mutable: "DnsOptions PolicyDocument PrivateDnsEnabled RouteTableIds SecurityGroupIds SubnetIds Tags",
+    immutable: "ServiceName VpcEndpointType VpcId",
+    no_effect: "IpAddressType",
+    required: "ServiceName VpcId",
+    find: Find::ByToken(Read::At(Call("DescribeVpcEndpoints", by_token), "vpcEndpointSet/0")),
+    create: Some(Read::At(
+        Call("CreateVpcEndpoint", |r| {
+            let lists = json!({
+                "RouteTableId": r["RouteTableIds"],
+                "SecurityGroupId": r["SecurityGroupIds"],
+                "SubnetId": r["SubnetIds"],
+            });
+            r.except(
+                "RouteTableIds SecurityGroupIds SubnetIds Tags",
+                merged(lists, &tagged(r, "vpc-endpoint")),
+            )
+        }),
+        "vpcEndpoint",
+    )),
+    id: Path("vpcEndpointId"),
+    attributes: &[
+        ("DnsEntries", Derived(|_, _| json!([]))),
+        ("Id", Id),
+        ("NetworkInterfaceIds", Derived(|_, _| json!([]))),
+    ],
+    parts: &[Update("*", Call("ModifyVpcEndpoint", modify_endpoint))],
+    delete: Delete::Once(Call("DeleteVpcEndpoints", |r| json!({"VpcEndpointId": [r.id()]}))),
+    ..EC2
+};
+
+/// The members of a create call that tag the resource.
+fn tagged(r: Step<'_>, resource_type: &str) -> Value {
+    json!({"TagSpecification": [{"ResourceType": resource_type, "Tag": r.tags()}]})
+}
+
+/// A request with filters of one value each. Those without a value are left out.
+fn filters(filters: &[(&str, Value)]) -> Value {
+    let given = filters.iter().filter(|(_, value)| !value.is_null());
+    json!({"Filter": given.map(|(name, value)| json!({"Name": name, "Value": [value]})).collect::<Value>()})
+}
+
+fn by_token(r: Step<'_>) -> Value {
+    filters(&[(&format!("tag:{}", tag::TOKEN), json!(r.token()))])
+}
+
+/// Reads the ids of what EC2 creates with a VPC.
+async fn read_defaults(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+    let vpc = ("vpc-id", json!(r.id()));
+    let groups =
+        r.call("DescribeSecurityGroups", filters(&[vpc.clone(), ("group-name", json!("default"))])).await?;
+    let acls = r.call("DescribeNetworkAcls", filters(&[vpc, ("default", json!("true"))])).await?;
+    physical.attributes.extend([
+        ("DefaultSecurityGroup".to_owned(), at(&groups, "securityGroupInfo/0/groupId").clone()),
+        ("DefaultNetworkAcl".to_owned(), at(&acls, "networkAclSet/0/networkAclId").clone()),
+    ]);
+    Ok(Progress::Done)
+}
+
+fn modify_endpoint(r: Step<'_>) -> Value {
+    let is_reset = r["PolicyDocument"].is_null() && r.changes("PolicyDocument");
+    let more = json!({
+        "VpcEndpointId": r.id(),
+        "ResetPolicy": is_reset.then_some(true),
+        "PrivateDnsEnabled": r.changes("PrivateDnsEnabled").then(|| is_true(&r["PrivateDnsEnabled"])),
+    });
+    let mut request = r.only("DnsOptions PolicyDocument", more);
+    for kind in ["RouteTableId", "SecurityGroupId", "SubnetId"] {
+        let (old, new) = (r.before().items(&format!("{kind}s")), r.items(&format!("{kind}s")));
+        request[format!("Add{kind}")] = new.iter().filter(|id| !old.contains(id)).cloned().collect();
+        request[format!("Remove{kind}")] = old.iter().filter(|id| !new.contains(id)).cloned().collect();
+    }
+    request
+}

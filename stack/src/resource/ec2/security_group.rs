@@ -1,0 +1,168 @@
+//! Security groups, with inline rules and rules that are resources of their own.
+//!
+//! A new group allows all outbound traffic. As on AWS, the first egress rule of a template takes that rule's place.
+
+use serde_json::{Value, json};
+
+use super::{EC2, UNTAGGED, by_token, filters, tagged};
+use crate::api::Failure;
+use crate::resource::json::{at, find, list, merged, number, text};
+use crate::resource::spec::Part::{Items, Update, When};
+use crate::resource::spec::Source::{Id, Path};
+use crate::resource::spec::{Call, Delete, Edit, Find, Read, Set, Spec, has, named};
+use crate::resource::step::{Step, or_missing};
+use crate::resource::{Physical, Progress, tag};
+
+/// The members of a rule in a template.
+const MEMBERS: &str = "CidrIp CidrIpv6 Description DestinationPrefixListId DestinationSecurityGroupId FromPort \
+    IpProtocol SourcePrefixListId SourceSecurityGroupId SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort";
+
+pub(super) const SECURITY_GROUP: Spec = Spec {
+    name: "AWS::EC2::SecurityGroup",
+    naming: named("GroupName", 255),
+    mutable: "SecurityGroupEgress SecurityGroupIngress Tags",
+    immutable: "GroupDescription VpcId",
+    required: "GroupDescription",
+    check: |r| {
+        let rules = [r.items("SecurityGroupIngress"), r.items("SecurityGroupEgress")].concat();
+        let mut names = rules.iter().filter_map(Value::as_object).flat_map(|rule| rule.keys());
+        names.find(|name| !has(MEMBERS, name)).map(|name| format!("{name} is not a property of a rule."))
+    },
+    find: Find::ByName(Read::With(|r| Box::pin(find_group(r)))),
+    create: Some(Read::At(
+        Call("CreateSecurityGroup", |r| {
+            r.only(
+                "GroupDescription VpcId",
+                merged(json!({"GroupName": r.name()}), &tagged(r, "security-group")),
+            )
+        }),
+        "",
+    )),
+    id: Path("groupId"),
+    attributes: &[("GroupId", Id), ("Id", Id), ("VpcId", Path("vpcId"))],
+    parts: &[
+        When("GroupDescription", |r, physical| Box::pin(read_vpc(r, physical))),
+        Items(Set {
+            items: |r| r.items("SecurityGroupIngress"),
+            key: "",
+            add: Edit("AuthorizeSecurityGroupIngress", |r, rule| request(&json!(r.id()), rule)),
+            remove: Edit("RevokeSecurityGroupIngress", |r, rule| request(&json!(r.id()), rule)),
+            is_undone: false,
+        }),
+        Items(Set {
+            items: |r| {
+                Some(r.items("SecurityGroupEgress"))
+                    .filter(|it| !it.is_empty())
+                    .unwrap_or_else(|| vec![anywhere()])
+            },
+            key: "",
+            add: Edit("AuthorizeSecurityGroupEgress", |r, rule| request(&json!(r.id()), rule)),
+            remove: Edit("RevokeSecurityGroupEgress", |r, rule| request(&json!(r.id()), rule)),
+            is_undone: false,
+        }),
+    ],
+    delete: Delete::Once(Call("DeleteSecurityGroup", |r| json!({"GroupId": r.id()}))),
+    ..EC2
+};
+
+pub(super) const INGRESS: Spec = Spec {
+    name: "AWS::EC2::SecurityGroupIngress",
+    mutable: "Description",
+    immutable: "CidrIp CidrIpv6 FromPort GroupId GroupName IpProtocol SourcePrefixListId SourceSecurityGroupId \
+        SourceSecurityGroupName SourceSecurityGroupOwnerId ToPort",
+    required: "IpProtocol",
+    find: Find::ByToken(Read::With(|r| Box::pin(find_rule(r)))),
+    create: Some(Read::At(Call("AuthorizeSecurityGroupIngress", authorization), "securityGroupRuleSet/0")),
+    id: Path("securityGroupRuleId"),
+    attributes: &[("Id", Id)],
+    parts: &[Update("Description", Call("UpdateSecurityGroupRuleDescriptionsIngress", own_request))],
+    delete: Delete::Once(Call("RevokeSecurityGroupIngress", own_request)),
+    ..UNTAGGED
+};
+
+pub(super) const EGRESS: Spec = Spec {
+    name: "AWS::EC2::SecurityGroupEgress",
+    immutable: "CidrIp CidrIpv6 DestinationPrefixListId DestinationSecurityGroupId FromPort GroupId IpProtocol ToPort",
+    required: "GroupId IpProtocol",
+    create: Some(Read::With(|r| Box::pin(create_egress(r)))),
+    parts: &[Update("Description", Call("UpdateSecurityGroupRuleDescriptionsEgress", own_request))],
+    delete: Delete::Once(Call("RevokeSecurityGroupEgress", own_request)),
+    ..INGRESS
+};
+
+/// The egress rule of a new group.
+pub(in crate::resource) fn anywhere() -> Value {
+    json!({"IpProtocol": "-1", "CidrIp": "0.0.0.0/0"})
+}
+
+/// The request that authorises or revokes a rule of a template.
+pub(in crate::resource) fn request(group: &Value, rule: &Value) -> Value {
+    let either = |one: &str, other: &str| if rule[one].is_null() { &rule[other] } else { &rule[one] };
+    let peer = |member: &str, value: &Value| {
+        (!value.is_null()).then(|| json!([{member: value, "Description": rule["Description"]}]))
+    };
+    let by_id = peer("GroupId", either("SourceSecurityGroupId", "DestinationSecurityGroupId"));
+    let has_ports = text(&rule["IpProtocol"]) != "-1";
+    let permission = json!({
+        "IpProtocol": rule["IpProtocol"],
+        "FromPort": has_ports.then(|| &rule["FromPort"]),
+        "ToPort": has_ports.then(|| &rule["ToPort"]),
+        "IpRanges": peer("CidrIp", &rule["CidrIp"]),
+        "Ipv6Ranges": peer("CidrIpv6", &rule["CidrIpv6"]),
+        "PrefixListIds": peer("PrefixListId", either("SourcePrefixListId", "DestinationPrefixListId")),
+        "Groups": by_id.or_else(|| peer("GroupName", &rule["SourceSecurityGroupName"])),
+    });
+    json!({"GroupId": group, "GroupName": rule["GroupName"], "IpPermissions": [permission]})
+}
+
+fn own_request(r: Step<'_>) -> Value {
+    request(&r["GroupId"], &r.except("", Value::Null))
+}
+
+/// The request that creates a rule. Its only tag lets a repeated creation find it.
+fn authorization(r: Step<'_>) -> Value {
+    let mark = json!({"Key": tag::TOKEN, "Value": r.token()});
+    merged(
+        own_request(r),
+        &json!({"TagSpecification": [{"ResourceType": "security-group-rule", "Tag": [mark]}]}),
+    )
+}
+
+async fn find_rule(r: Step<'_>) -> Result<Value, Failure> {
+    Ok(at(&r.all("DescribeSecurityGroupRules", by_token(r), "securityGroupRuleSet").await?, "0").clone())
+}
+
+async fn create_egress(r: Step<'_>) -> Result<Value, Failure> {
+    let of_group = filters(&[("group-id", r["GroupId"].clone())]);
+    let rules = r.all("DescribeSecurityGroupRules", of_group, "securityGroupRuleSet").await?;
+    // A rule with a description or a tag is one that somebody added.
+    let is_default = |rule: &Value| {
+        let is_open =
+            rule["isEgress"] == true && number(&rule["ipProtocol"]) == -1 && rule["cidrIpv4"] == "0.0.0.0/0";
+        is_open && text(&rule["description"]).is_empty() && list(&rule["tagSet"]).is_empty()
+    };
+    if list(&rules).iter().any(is_default) {
+        or_missing(r.call("RevokeSecurityGroupEgress", request(&r["GroupId"], &anywhere())).await)?;
+    }
+    r.read(Read::At(Call("AuthorizeSecurityGroupEgress", authorization), "securityGroupRuleSet/0")).await
+}
+
+async fn find_group(r: Step<'_>) -> Result<Value, Failure> {
+    let mut vpc = r["VpcId"].clone();
+    if vpc.is_null() {
+        vpc = at(&r.call("DescribeVpcs", filters(&[("is-default", json!("true"))])).await?, "vpcSet/0/vpcId")
+            .clone();
+    }
+    let groups = r.all("DescribeSecurityGroups", filters(&[("vpc-id", vpc)]), "securityGroupInfo").await?;
+    Ok(find(&groups, "groupName", &r.name()))
+}
+
+async fn read_vpc(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+    let mut vpc = r["VpcId"].clone();
+    if vpc.is_null() {
+        let groups = r.call("DescribeSecurityGroups", json!({"GroupId": [r.id()]})).await?;
+        vpc = at(&groups, "securityGroupInfo/0/vpcId").clone();
+    }
+    physical.attributes.insert("VpcId".to_owned(), vpc);
+    Ok(Progress::Done)
+}

@@ -1,0 +1,207 @@
+//! Waiting for a deployment, and saying why it failed.
+//!
+//! A step follows the deployment that it started, so that a rollback by the circuit breaker fails the stack. Tasks that keep
+//! failing end the wait early. A task that is merely slow does not: only its health checks can fail it.
+
+use serde_json::{Value, json};
+
+use crate::api::Failure;
+use crate::resource::json::{at, find, list, number, text};
+use crate::resource::spec::has;
+use crate::resource::step::{Step, or_missing};
+use crate::resource::{Progress, limits};
+
+/// The attribute with the ARN of the deployment that the last update started. It is empty if that started none, and absent if
+/// the service was not changed.
+pub(super) const AWAITED: &str = "_Deployment";
+
+/// The statuses of a deployment that has not succeeded and never will.
+const GIVEN_UP: &str =
+    "STOP_REQUESTED STOPPED ROLLBACK_REQUESTED ROLLBACK_IN_PROGRESS ROLLBACK_SUCCESSFUL ROLLBACK_FAILED";
+
+/// The service with this ARN, or null.
+pub(super) async fn describe(r: Step<'_>, arn: &str) -> Result<Value, Failure> {
+    let response = r.call("DescribeServices", json!({"cluster": cluster_of(arn), "services": [arn]})).await?;
+    Ok(at(&response, "services/0").clone())
+}
+
+/// The summary of the service's newest deployment, or null.
+pub(super) async fn newest(r: Step<'_>) -> Result<Value, Failure> {
+    let request = json!({"cluster": cluster_of(r.id()), "service": r.id(), "maxResults": 1});
+    Ok(at(&r.call("ListServiceDeployments", request).await?, "serviceDeployments/0").clone())
+}
+
+pub(super) fn is_running(deployment: &Value) -> bool {
+    has("PENDING IN_PROGRESS", &text(&deployment["status"]))
+}
+
+/// Has ECS roll a running deployment back, which keeps the old tasks where a new deployment would replace them. Returns
+/// whether ECS has yet to begin.
+pub(super) async fn roll_back(r: Step<'_>, deployment: &Value) -> Result<bool, Failure> {
+    if !is_running(deployment) {
+        return Ok(deployment["status"] == "ROLLBACK_REQUESTED");
+    }
+    let request = json!({"serviceDeploymentArn": deployment["serviceDeploymentArn"], "stopType": "ROLLBACK"});
+    match r.call("StopServiceDeployment", request).await {
+        Ok(_) => Ok(true),
+        Err(failure) if failure.is_transient => Err(failure),
+        // It has just ended, or there is nothing to return to. An update does the same more slowly.
+        Err(_) => Ok(false),
+    }
+}
+
+/// Whether the service has reached the state that the step asked for.
+pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
+    let Some(awaited) = r.attribute(AWAITED).as_str() else { return Ok(Progress::Done) };
+    let service = describe(r, r.id()).await?;
+    if service["status"] != "ACTIVE" {
+        return Err(Failure::new("The service was deleted."));
+    }
+    if at(&service, "deploymentController/type") == "EXTERNAL" {
+        return Ok(Progress::Done);
+    }
+    let mut record = Value::Null;
+    if !awaited.is_empty() {
+        let records =
+            r.call("DescribeServiceDeployments", json!({"serviceDeploymentArns": [awaited]})).await?;
+        record = at(&records, "serviceDeployments/0").clone();
+    }
+    match judge(r, &service, &record) {
+        Ok(progress) => Ok(progress),
+        // The old settings are back. If they do not work either, the stack must not stand in the way of a fix.
+        Err(_) if r.context.is_rollback => Ok(Progress::Done),
+        Err(verdict) => Err(Failure::new(verdict + &diagnosis(r, &service, &record).await?)),
+    }
+}
+
+/// Whether a task set has its tasks.
+pub(super) async fn wait_for_task_set(r: Step<'_>) -> Result<Progress, Failure> {
+    let sets = r.call("DescribeTaskSets", r.only("Cluster Service", json!({"taskSets": [r.id()]}))).await?;
+    if at(&sets, "taskSets/0/stabilityStatus") == "STEADY_STATE" || r.context.is_rollback {
+        return Ok(Progress::Done);
+    }
+    let request = json!({"cluster": r["Cluster"], "startedBy": r.id(), "desiredStatus": "STOPPED"});
+    let stopped = r.call("ListTasks", request).await?;
+    let stopped = list(&stopped["taskArns"]);
+    let is_failing = i64::try_from(stopped.len()).is_ok_and(|count| count > limits::FAILED_ATTEMPTS);
+    let is_down =
+        number(at(&sets, "taskSets/0/runningCount")) + number(at(&sets, "taskSets/0/pendingCount")) == 0;
+    match stopped.first().filter(|_| is_failing && is_down && r.context.elapsed >= limits::CRASH_GRACE) {
+        Some(task) => {
+            let report = report(r, &text(&r["Cluster"]), task).await?.unwrap_or_default();
+            Err(Failure::new(format!("The tasks of the task set keep failing.{report}")))
+        }
+        None => Ok(Progress::Waiting("Waiting for the tasks to become healthy.".to_owned())),
+    }
+}
+
+/// Whether a daemon's deployment has ended.
+pub(super) async fn wait_for_daemon(r: Step<'_>) -> Result<Progress, Failure> {
+    let daemon = r.call("DescribeDaemon", json!({"daemonArn": r.id()})).await?;
+    let request = json!({"daemonDeploymentArns": [at(&daemon, "daemon/deploymentArn")]});
+    let records = r.call("DescribeDaemonDeployments", request).await?;
+    let record = at(&records, "daemonDeployments/0");
+    if is_running(record) {
+        return Ok(Progress::Waiting("Waiting for the daemon's tasks to become healthy.".to_owned()));
+    }
+    if has(GIVEN_UP, &text(&record["status"])) && !r.context.is_rollback {
+        return Err(Failure::new(format!("The deployment failed: {}", text(&record["statusReason"]))));
+    }
+    Ok(Progress::Done)
+}
+
+/// The progress of a service, or the sentence with which it fails. `record` is the awaited deployment, if there is one.
+fn judge(r: Step<'_>, service: &Value, record: &Value) -> Result<Progress, String> {
+    let primary = find(&service["deployments"], "status", "PRIMARY");
+    if has(GIVEN_UP, &text(&record["status"])) {
+        return Err(sentence(&format!("The deployment failed: {}", text(&record["statusReason"]))));
+    }
+    if primary["rolloutState"] == "FAILED" {
+        return Err(sentence(&format!("The deployment failed: {}", text(&primary["rolloutStateReason"]))));
+    }
+    let (running, desired) = (number(&service["runningCount"]), number(&service["desiredCount"]));
+    let is_rolled_out = record.is_null() && primary["rolloutState"] != "IN_PROGRESS" && running >= desired;
+    if record["status"] == "SUCCESSFUL" || is_rolled_out {
+        return Ok(Progress::Done);
+    }
+    // Only while a successor is held back: a task that is running now may be the one that works.
+    let attempts = number(&primary["failedAttempts"]);
+    let is_failing = attempts >= limits::FAILED_ATTEMPTS && !primary["nextAttemptAt"].is_null();
+    if is_failing && r.context.elapsed >= limits::CRASH_GRACE {
+        return Err(format!("The service's tasks failed {attempts} times in a row."));
+    }
+    if attempts > 0 {
+        return Ok(Progress::Waiting("A task has failed. Waiting for its replacement.".to_owned()));
+    }
+    let event = text(at(service, "events/0/message"));
+    if !event.contains("unable to place") {
+        return Ok(Progress::Waiting("Waiting for the tasks to become healthy.".to_owned()));
+    }
+    let has_tasks = number(&primary["runningCount"]) + number(&primary["pendingCount"]) > 0;
+    if !has_tasks && r.context.elapsed >= limits::NO_ROOM { Err(event) } else { Ok(Progress::Waiting(event)) }
+}
+
+/// What the deployment's first failed task reported.
+async fn diagnosis(r: Step<'_>, service: &Value, record: &Value) -> Result<String, Failure> {
+    let first = &record["firstFailure"];
+    if let Some(report) = report(r, cluster_of(r.id()), &first["taskArn"]).await? {
+        return Ok(report);
+    }
+    let primary = find(&service["deployments"], "status", "PRIMARY");
+    let reason = [&first["reason"], &primary["lastFailureReason"]].into_iter().find_map(Value::as_str);
+    let lines: Vec<String> = list(&first["lastLogLines"]).iter().map(text).collect();
+    Ok(reason.map(|reason| format!(" {}{}", sentence(reason), log(&lines))).unwrap_or_default())
+}
+
+/// The stop reason of a task, and the exit code and the last output of the container that caused it.
+async fn report(r: Step<'_>, cluster: &str, arn: &Value) -> Result<Option<String>, Failure> {
+    let Some(arn) = arn.as_str() else { return Ok(None) };
+    let tasks = match or_missing(r.call("DescribeTasks", json!({"cluster": cluster, "tasks": [arn]})).await) {
+        Err(failure) if failure.is_transient => return Err(failure),
+        other => other.unwrap_or_default(),
+    };
+    let task = at(&tasks, "tasks/0");
+    let Some(reason) = task["stoppedReason"].as_str() else { return Ok(None) };
+    let mut report = format!(" Task {} stopped: {}", arn.rsplit('/').next().unwrap_or(arn), sentence(reason));
+    let Some(container) = list(&task["containers"]).iter().rev().max_by_key(|container| blame(container))
+    else {
+        return Ok(Some(report));
+    };
+    let name = text(&container["name"]);
+    if let Some(code) = container["exitCode"].as_i64() {
+        report += &format!(" Container {name} exited with code {code}.");
+    }
+    if let Some(own) = container["reason"].as_str().filter(|own| !reason.contains(own)) {
+        report += &format!(" Container {name}: {}", sentence(own));
+    }
+    let mut lines: Vec<String> = list(&container["lastLogLines"]).iter().map(text).collect();
+    if lines.is_empty() {
+        lines = r.context.api.last_log_lines(arn, &name, limits::LOG_LINES).await;
+    }
+    Ok(Some(report + &log(&lines)))
+}
+
+/// How likely a container is to have stopped its task. The others end with 0, or with the code of SIGKILL or SIGTERM.
+fn blame(container: &Value) -> (bool, bool, bool, bool) {
+    let has_failed = container["exitCode"].as_i64().is_some_and(|code| ![0, 137, 143].contains(&code));
+    let is_unhealthy = container["healthStatus"] == "UNHEALTHY";
+    (has_failed, !container["reason"].is_null(), is_unhealthy, !list(&container["lastLogLines"]).is_empty())
+}
+
+fn log(lines: &[String]) -> String {
+    let last = lines.iter().skip(lines.len().saturating_sub(limits::LOG_LINES as usize));
+    // An event is shown in a terminal and sent as XML.
+    let shown =
+        |line: &String| line.chars().filter(|it| !it.is_control()).take(limits::LOG_LINE_CHARS).collect();
+    let last: Vec<String> = last.map(shown).collect();
+    if last.is_empty() { String::new() } else { format!(" Last log lines:\n{}", last.join("\n")) }
+}
+
+fn sentence(text: &str) -> String {
+    format!("{}.", text.trim_end().trim_end_matches(['.', ':']))
+}
+
+/// The cluster in `arn:...:service/CLUSTER/NAME`.
+fn cluster_of(arn: &str) -> &str {
+    arn.split('/').nth(1).unwrap_or_default()
+}

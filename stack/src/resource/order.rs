@@ -1,0 +1,97 @@
+//! Dependencies that templates leave out. On AWS they mostly hold by luck, because its resources take so long.
+//!
+//! A *workload* starts tasks. A *support* is attached to something that the workload refers to: a policy to its role, a rule
+//! to its security group, a listener to its target group, hosts to its cluster. The workload is created after its supports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Declared;
+use super::json::references;
+use super::spec::has;
+
+const WORKLOADS: &str = "AWS::ECS::Service AWS::ECS::TaskSet AWS::ECS::ExpressGatewayService AWS::ECS::Daemon \
+    AWS::Events::Rule AWS::Scheduler::Schedule";
+
+/// The types of supports, with the properties that name what they are attached to.
+const SUPPORTS: &[(&str, &str)] = &[
+    ("AWS::AutoScaling::AutoScalingGroup", "LaunchTemplate MixedInstancesPolicy LaunchConfigurationName"),
+    ("AWS::AutoScaling::LaunchConfiguration", "UserData"),
+    ("AWS::EC2::LaunchTemplate", "LaunchTemplateData"),
+    ("AWS::EC2::Route", "RouteTableId"),
+    ("AWS::EC2::SecurityGroupEgress", "GroupId"),
+    ("AWS::EC2::SecurityGroupIngress", "GroupId"),
+    ("AWS::EC2::SubnetRouteTableAssociation", "SubnetId"),
+    ("AWS::ECS::ClusterCapacityProviderAssociations", "Cluster"),
+    ("AWS::ECS::GatewayClusterAssociations", "Cluster ClusterArn"),
+    ("AWS::ElasticLoadBalancingV2::Listener", "DefaultActions"),
+    ("AWS::ElasticLoadBalancingV2::ListenerRule", "Actions"),
+    ("AWS::IAM::ManagedPolicy", "Roles"),
+    ("AWS::IAM::Policy", "Roles"),
+    ("AWS::IAM::RolePolicy", "RoleName"),
+];
+
+/// Types that need a gateway to be attached or a block to be associated first: the type, the support, and the property
+/// in each that names the same resource.
+const PREREQUISITES: &[(&str, &str, &str, &str)] = &[
+    ("AWS::EC2::Route", "AWS::EC2::VPCGatewayAttachment", "GatewayId", "InternetGatewayId"),
+    ("AWS::EC2::Subnet", "AWS::EC2::VPCCidrBlock", "VpcId", "VpcId"),
+];
+
+/// Dependencies that templates leave out, as pairs of logical ids: the first is created after the second, and deleted before it.
+/// The engine ignores a pair that would close a cycle.
+pub fn implied_dependencies(resources: &[Declared]) -> Vec<(String, String)> {
+    let mut pairs = Vec::new();
+    for (kind, support, property, support_property) in PREREQUISITES {
+        let supports = attached(resources, &[(support, support_property)]);
+        for resource in resources.iter().filter(|resource| resource.type_name == *kind) {
+            let needed = named_by(resource, property).filter_map(|id| supports.get(id)).flatten();
+            pairs.extend(needed.map(|support| (resource.logical_id.clone(), (*support).to_owned())));
+        }
+    }
+    let supports = attached(resources, SUPPORTS);
+    let by_id: BTreeMap<&str, &Declared> = resources.iter().map(|it| (it.logical_id.as_str(), it)).collect();
+    for workload in resources.iter().filter(|resource| has(WORKLOADS, &resource.type_name)) {
+        let needed = supports_of(workload, &by_id, &supports);
+        pairs.extend(needed.into_iter().map(|support| (workload.logical_id.clone(), support.to_owned())));
+    }
+    pairs
+}
+
+/// The supports of everything that a workload reaches, also through other supports.
+fn supports_of<'a>(
+    workload: &'a Declared,
+    by_id: &BTreeMap<&str, &'a Declared>,
+    supports: &BTreeMap<&str, Vec<&'a str>>,
+) -> BTreeSet<&'a str> {
+    let (mut found, mut seen, mut next) =
+        (BTreeSet::new(), BTreeSet::new(), vec![workload.logical_id.as_str()]);
+    while let Some(id) = next.pop() {
+        let Some(resource) = by_id.get(id).filter(|_| seen.insert(id)) else { continue };
+        // A policy or a rule names what it permits, which may be anything in the template.
+        if !resource.type_name.starts_with("AWS::IAM::") && !resource.type_name.contains("SecurityGroup") {
+            next.extend(resource.properties.values().flat_map(references));
+        }
+        let attached = supports.get(id).into_iter().flatten().copied();
+        found.extend(attached.clone());
+        next.extend(attached);
+    }
+    found
+}
+
+/// The logical ids of the supports of these types, by what they are attached to.
+fn attached<'a>(resources: &'a [Declared], types: &[(&str, &str)]) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut supports: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for resource in resources {
+        let Some((_, properties)) = types.iter().find(|(name, _)| *name == resource.type_name) else {
+            continue;
+        };
+        for id in properties.split_whitespace().flat_map(|property| named_by(resource, property)) {
+            supports.entry(id).or_default().push(&resource.logical_id);
+        }
+    }
+    supports
+}
+
+fn named_by<'a>(resource: &'a Declared, property: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    resource.properties.get(property).into_iter().flat_map(references)
+}

@@ -1,0 +1,156 @@
+//! S3 buckets and their policies, through the calls of `berth.s3.v1`.
+//!
+//! Berth has no versions and no KMS. A template that relies on either is rejected. CDK's bootstrap bucket does not: its objects
+//! are named by their hashes, and it names no key.
+
+use serde_json::{Value, json};
+
+use super::Properties;
+use super::json::{at, find, is_blank, list, text};
+use super::spec::Part::{Optional, Setting};
+use super::spec::Source::{Derived, Property};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Spec, Tagging, has, named_in_lowercase};
+use super::step::Step;
+
+pub(super) const TYPES: &[Spec] = &[BUCKET, BUCKET_POLICY];
+
+/// The members of a lifecycle rule that Berth has.
+const RULE_MEMBERS: &str = "AbortIncompleteMultipartUpload ExpirationInDays ExpiredObjectDeleteMarker Id \
+    NoncurrentVersionExpiration NoncurrentVersionExpirationInDays Prefix Status";
+
+const S3: Spec = Spec { service: "s3", ..BASE };
+
+/// The API replaces all tags at once.
+const PUT_TAGS: Edit = Edit("PutBucketTagging", |r, _| setting(r, json!({"tags": r.tag_map()})));
+
+const BUCKET: Spec = Spec {
+    name: "AWS::S3::Bucket",
+    naming: named_in_lowercase("BucketName", 63),
+    mutable: "AccessControl BucketEncryption LifecycleConfiguration OwnershipControls PublicAccessBlockConfiguration \
+        Tags VersioningConfiguration",
+    check,
+    note: |properties| {
+        let encryption =
+            properties.get("BucketEncryption").map(|it| default_encryption(it)["SSEAlgorithm"].clone());
+        match (is_versioned(properties), encryption.is_some_and(|it| it != "AES256")) {
+            (true, _) => Some(
+                "Versioning and KMS are left out. Objects are encrypted with Berth's own key, and a deleted one cannot be restored.",
+            ),
+            (false, true) => Some("Objects are encrypted with Berth's own key instead of a KMS key."),
+            (false, false) => None,
+        }
+    },
+    find: Find::ByName(Read::At(Call("HeadBucket", |r| json!({"bucketName": r.name()})), "")),
+    create: Some(Read::At(
+        Call("CreateBucket", |r| json!({"bucketName": r.name(), "tags": r.tag_map()})),
+        "",
+    )),
+    attributes: &[
+        ("Arn", Derived(|r, _| json!(format!("arn:{}:s3:::{}", r.context.partition, r.id())))),
+        ("DomainName", Derived(|r, _| json!(format!("{}.s3.amazonaws.com", r.id())))),
+        (
+            "RegionalDomainName",
+            Derived(|r, _| json!(format!("{}.s3.{}.amazonaws.com", r.id(), r.context.region))),
+        ),
+    ],
+    tags: Some(Tagging {
+        read: Read::At(
+            Call("GetBucketSetting", |r| json!({"bucketName": r.id(), "setting": "tagging"})),
+            "tags",
+        ),
+        put: PUT_TAGS,
+        remove: PUT_TAGS,
+    }),
+    parts: &[
+        Setting(
+            "PublicAccessBlockConfiguration",
+            Call("PutBucketPublicAccessBlock", |r| {
+                let all = json!({
+                    "blockPublicAcls": true,
+                    "blockPublicPolicy": true,
+                    "ignorePublicAcls": true,
+                    "restrictPublicBuckets": true,
+                });
+                setting(r, json!({"publicAccessBlock": r.or("PublicAccessBlockConfiguration", all)}))
+            }),
+        ),
+        Setting(
+            "OwnershipControls",
+            Call("PutBucketOwnershipControls", |r| {
+                let ownership = at(&r["OwnershipControls"], "Rules/0/ObjectOwnership").as_str();
+                setting(r, json!({"objectOwnership": ownership.unwrap_or("BucketOwnerEnforced")}))
+            }),
+        ),
+        Optional(
+            "LifecycleConfiguration",
+            Call("PutBucketLifecycle", |r| {
+                let rules: Value = list(&r["LifecycleConfiguration"]["Rules"]).iter().map(rule).collect();
+                setting(r, json!({"lifecycleRules": rules}))
+            }),
+            Call("DeleteBucketLifecycle", |r| json!({"bucketName": r.id()})),
+        ),
+    ],
+    delete: Delete::Once(Call("DeleteBucket", |r| json!({"bucketName": r.id()}))),
+    ..S3
+};
+
+const BUCKET_POLICY: Spec = Spec {
+    name: "AWS::S3::BucketPolicy",
+    mutable: "PolicyDocument",
+    immutable: "Bucket",
+    required: "Bucket PolicyDocument",
+    id: Property("Bucket"),
+    parts: &[Setting(
+        "PolicyDocument",
+        Call("PutBucketPolicy", |r| setting(r, json!({"policy": r["PolicyDocument"]}))),
+    )],
+    find: Find::ByName(Read::Select(
+        Call("GetBucketSetting", |r| json!({"bucketName": r["Bucket"], "setting": "policy"})),
+        |_, settings| if is_blank(&settings["policy"]) { Value::Null } else { settings.clone() },
+    )),
+    delete: Delete::Once(Call("DeleteBucketPolicy", |r| json!({"bucketName": r.id()}))),
+    ..S3
+};
+
+fn setting(r: Step<'_>, settings: Value) -> Value {
+    json!({"bucketName": r.id(), "settings": settings})
+}
+
+fn default_encryption(encryption: &Value) -> &Value {
+    at(encryption, "ServerSideEncryptionConfiguration/0/ServerSideEncryptionByDefault")
+}
+
+fn is_versioned(properties: &Properties) -> bool {
+    properties.get("VersioningConfiguration").is_some_and(|it| it["Status"] == "Enabled")
+}
+
+fn check(r: Step<'_>) -> Option<String> {
+    let rules = &r["LifecycleConfiguration"]["Rules"];
+    let is_bootstrap =
+        r.context.logical_id == "StagingBucket" && !find(rules, "Id", "CleanupOldVersions").is_null();
+    let mut members = list(rules).iter().filter_map(Value::as_object).flatten();
+    if is_versioned(r.properties) && !is_bootstrap {
+        Some("Versioning is not supported: an object that is overwritten or deleted can be restored only from a backup.".to_owned())
+    } else if !is_blank(&default_encryption(&r["BucketEncryption"])["KMSMasterKeyID"]) {
+        Some("KMS keys are not supported. Every object is encrypted with Berth's own key.".to_owned())
+    } else if !matches!(text(&r["AccessControl"]).as_str(), "" | "Private" | "BucketOwnerFullControl") {
+        Some("AccessControl must be Private or BucketOwnerFullControl. Use a bucket policy.".to_owned())
+    } else {
+        let unknown = members.find(|(name, value)| !has(RULE_MEMBERS, name) && !is_blank(value));
+        unknown.map(|(name, _)| format!("{name} is not supported in a lifecycle rule."))
+    }
+}
+
+fn rule(given: &Value) -> Value {
+    let noncurrent = &given["NoncurrentVersionExpiration"];
+    json!({
+        "id": given["Id"],
+        "enabled": given["Status"] == "Enabled",
+        "prefix": given["Prefix"],
+        "expirationDays": given["ExpirationInDays"],
+        "abortIncompleteUploadDays": given["AbortIncompleteMultipartUpload"]["DaysAfterInitiation"],
+        "noncurrentDays": noncurrent.get("NoncurrentDays").or_else(|| given.get("NoncurrentVersionExpirationInDays")),
+        "newerNoncurrentVersions": noncurrent["NewerNoncurrentVersions"],
+        "expiredObjectDeleteMarker": given["ExpiredObjectDeleteMarker"],
+    })
+}

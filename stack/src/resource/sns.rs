@@ -1,0 +1,143 @@
+//! SNS topics, their policies and subscriptions.
+
+use serde_json::{Value, json};
+
+use super::json::{is_same, list, merged, text};
+use super::spec::Part::{Items, Setting, When};
+use super::spec::Source::{Derived, Id, Name, Path, Property};
+use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, named};
+use super::step::{Step, or_missing};
+use super::{Progress, tag};
+use crate::api::Failure;
+
+pub(super) const TYPES: &[Spec] = &[SUBSCRIPTION, TOPIC, TOPIC_INLINE_POLICY, TOPIC_POLICY];
+
+/// The properties of a subscription that are its attributes in the API.
+const ATTRIBUTES: &str = "DeliveryPolicy FilterPolicy FilterPolicyScope RawMessageDelivery";
+
+const SNS: Spec = Spec { service: "sns", ..BASE };
+
+const TOPIC: Spec = Spec {
+    name: "AWS::SNS::Topic",
+    naming: named("TopicName", 256),
+    mutable: "DisplayName Subscription Tags",
+    no_effect: "SignatureVersion TracingConfig",
+    find: Find::ByName(Read::At(
+        Call("GetTopicAttributes", |r| json!({"TopicArn": r.arn_of("sns", &r.name())})),
+        "",
+    )),
+    create: Some(Read::At(Call("CreateTopic", |r| json!({"Name": r.name(), "Tags": r.tags()})), "")),
+    id: Derived(|r, _| r.arn_of("sns", &r.name())),
+    attributes: &[("TopicArn", Id), ("TopicName", Name)],
+    tags: Some(tag::BY_ARN),
+    parts: &[
+        Setting(
+            "DisplayName",
+            Call("SetTopicAttributes", |r| attribute(&json!(r.id()), "DisplayName", &r["DisplayName"])),
+        ),
+        When("Subscription", |r, _| Box::pin(update_subscriptions(r))),
+    ],
+    delete: Delete::Once(Call("DeleteTopic", |r| json!({"TopicArn": r.id()}))),
+    ..SNS
+};
+
+/// One to a function is that of CDK's drain hook: see [`super::cdk::review`].
+const SUBSCRIPTION: Spec = Spec {
+    name: "AWS::SNS::Subscription",
+    mutable: ATTRIBUTES,
+    immutable: "Endpoint Protocol TopicArn",
+    no_effect: "Region",
+    required: "Protocol TopicArn",
+    is_inert: |r| r["Protocol"] == "lambda",
+    note: |properties| {
+        properties
+            .get("Protocol")
+            .is_some_and(|it| it == "lambda")
+            .then_some("Not created: Berth runs no functions.")
+    },
+    find: Find::ByName(Read::With(|r| {
+        Box::pin(async move { find(r, &r["TopicArn"], r.except("", Value::Null)).await })
+    })),
+    create: Some(Read::At(
+        Call("Subscribe", |r| {
+            let more = json!({"Attributes": r.only(ATTRIBUTES, Value::Null), "ReturnSubscriptionArn": true});
+            r.except(ATTRIBUTES, more)
+        }),
+        "SubscriptionArn",
+    )),
+    id: Path(""),
+    attributes: &[("Arn", Id)],
+    parts: &[When(ATTRIBUTES, |r, _| Box::pin(update_attributes(r)))],
+    delete: Delete::Once(Call("Unsubscribe", |r| json!({"SubscriptionArn": r.id()}))),
+    ..SNS
+};
+
+const TOPIC_POLICY: Spec = Spec {
+    name: "AWS::SNS::TopicPolicy",
+    mutable: "PolicyDocument Topics",
+    required: "PolicyDocument Topics",
+    attributes: &[("Id", Id)],
+    parts: &[Items(Set {
+        items: |r| {
+            let topics = [r.items("Topics"), r.items("TopicArn")].concat();
+            topics.iter().map(|topic| attribute(topic, "Policy", &r["PolicyDocument"])).collect()
+        },
+        key: "TopicArn",
+        add: Edit("SetTopicAttributes", |_, request| request.clone()),
+        remove: Edit("SetTopicAttributes", |_, request| {
+            attribute(&request["TopicArn"], "Policy", &Value::Null)
+        }),
+        is_undone: true,
+    })],
+    ..SNS
+};
+
+const TOPIC_INLINE_POLICY: Spec = Spec {
+    name: "AWS::SNS::TopicInlinePolicy",
+    mutable: "PolicyDocument",
+    immutable: "TopicArn",
+    required: "PolicyDocument TopicArn",
+    id: Property("TopicArn"),
+    attributes: &[],
+    ..TOPIC_POLICY
+};
+
+fn attribute(topic: &Value, name: &str, value: &Value) -> Value {
+    json!({"TopicArn": topic, "AttributeName": name, "AttributeValue": text(value)})
+}
+
+/// The ARN of a topic's subscription with this `Protocol` and `Endpoint`, or null.
+async fn find(r: Step<'_>, topic: &Value, wanted: Value) -> Result<Value, Failure> {
+    let all = r.all("ListSubscriptionsByTopic", json!({"TopicArn": topic}), "Subscriptions").await?;
+    let is_wanted =
+        |it: &&Value| it["Protocol"] == wanted["Protocol"] && it["Endpoint"] == wanted["Endpoint"];
+    Ok(list(&all).iter().find(is_wanted).map(|it| it["SubscriptionArn"].clone()).unwrap_or_default())
+}
+
+/// The inline subscriptions of a topic. Subscribing twice has no effect.
+async fn update_subscriptions(r: Step<'_>) -> Result<Progress, Failure> {
+    let (old, new) = (r.before().items("Subscription"), r.items("Subscription"));
+    for gone in old.iter().filter(|one| !new.iter().any(|other| is_same(one, other))) {
+        let arn = find(r, &json!(r.id()), gone.clone()).await?;
+        if text(&arn).starts_with("arn:") {
+            or_missing(r.call("Unsubscribe", json!({"SubscriptionArn": arn})).await)?;
+        }
+    }
+    for added in new.iter().filter(|one| !old.iter().any(|other| is_same(one, other))) {
+        r.call("Subscribe", merged(added.clone(), &json!({"TopicArn": r.id()}))).await?;
+    }
+    Ok(Progress::Done)
+}
+
+async fn update_attributes(r: Step<'_>) -> Result<Progress, Failure> {
+    for name in ATTRIBUTES.split_whitespace().filter(|name| r.old.is_some() && r.changes(name)) {
+        let default = match name {
+            "RawMessageDelivery" => "false",
+            "FilterPolicyScope" => "MessageAttributes",
+            _ => "",
+        };
+        let request = json!({"SubscriptionArn": r.id(), "AttributeName": name, "AttributeValue": text(&r.or(name, default))});
+        r.call("SetSubscriptionAttributes", request).await?;
+    }
+    Ok(Progress::Done)
+}
