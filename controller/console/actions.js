@@ -3,7 +3,7 @@
 import { html, useState } from './view.js';
 import { call } from './api.js';
 import { rollout } from './cluster.js';
-import { Action, aws, berth, brief, clusterOf, short, to } from './ui.js';
+import { Action, LinkButton, aws, berth, brief, clusterOf, short, to } from './ui.js';
 
 const of = service => ({ cluster: clusterOf(service.serviceArn), service: service.serviceName });
 
@@ -84,37 +84,10 @@ export function Drain({ instance }) {
   <//>`;
 }
 
-/** Fields of a request, each under its name. */
-function Fields({ of, values, change }) {
-  return Object.entries(of).map(([name, [title, type]]) => html`<p><label>${title} <input required type=${type} min="0" value=${values[name]}
-    onInput=${event => change({ ...values, [name]: type === 'number' ? Number(event.target.value) : event.target.value })} /></label></p>`);
-}
-
-/** Keeps so many tasks of a task definition running. */
-export function CreateService({ family, taskDefinition }) {
-  const [request, change] = useState({ cluster: 'default', serviceName: family, desiredCount: 2 });
-  const { cluster, serviceName, desiredCount } = request;
-  const whole = { ...request, taskDefinition };
-  return html`<${Action} name="Create service" to=${`of ${taskDefinition}`} act=${() => call('ecs.v1.Services/CreateService', whole)}
-    done=${() => { location.hash = to('service', cluster, serviceName); }}
-    commands=${[berth(cluster, 'service', 'create', serviceName, '-t', taskDefinition, '-n', desiredCount), aws('ecs', 'CreateService', whole)]}>
-    <${Fields} values=${request} change=${change} of=${{ cluster: ['Cluster', 'text'], serviceName: ['Name', 'text'], desiredCount: ['Tasks', 'number'] }} /><//>`;
-}
-
-/** Runs a task definition once. */
-export function RunTask({ taskDefinition }) {
-  const [request, change] = useState({ cluster: 'default' });
-  const whole = { ...request, taskDefinition };
-  const run = async () => {
-    const { tasks, failures } = await call('ecs.v1.Tasks/RunTask', whole);
-    if (!tasks.length) throw new Error(failures.map(failure => failure.reason).join(', '));
-    return tasks[0];
-  };
-  return html`<${Action} name="Run" to=${`a task of ${taskDefinition}`} act=${run}
-    done=${task => { location.hash = to('task', request.cluster, short(task.taskArn)); }}
-    commands=${[berth(request.cluster, 'run', taskDefinition), aws('ecs', 'RunTask', whole)]}>
-    <${Fields} values=${request} change=${change} of=${{ cluster: ['Cluster', 'text'] }} /><//>`;
-}
+/** Leads to the form. With one cluster, that one is preselected. */
+export const CreateService = ({ clusters = [], definition = '' }) => html`<${LinkButton}
+  href=${to('new-service', { cluster: clusters.length === 1 && clusters[0].clusterName, definition })}
+  needs=${['ecs.v1.Services/CreateService', ...clusters.map(one => ({ cluster: one.clusterName, serviceName: definition.split(':')[0] || 'new' }))]}>Create service<//>`;
 
 /** Stops all of a service's tasks, and forgets it. */
 export function DeleteService({ service }) {
@@ -123,5 +96,5 @@ export function DeleteService({ service }) {
     needs=${['ecs.v1.Services/DeleteService', request]}
     done=${() => { location.hash = to('services'); }}
     commands=${[berth(request.cluster, 'service', 'delete', service.serviceName, '--force'), aws('ecs', 'DeleteService', request)]}>
-    <p>Its ${service.runningCount || 0} tasks are stopped. Its task definitions are not deleted.</p><//>`;
+    <p>Its ${service.runningCount || 0} tasks are stopped. Its task definitions and load balancers are not deleted.</p><//>`;
 }

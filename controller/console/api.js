@@ -2,17 +2,18 @@
 
 const THROTTLED = 'ThrottlingException';
 /** Operations that change nothing. */
-const QUESTION = /\/(Describe|Explain|Filter|Get|List|Lookup|Read)/;
+const QUESTION = /\/(Describe|Explain|Filter|Get|List|Lookup|Read|Validate)/;
 let region = '';
 /** Those that are served here. */
 let regions = [];
+let homeRegion = '';
 let ahead_ms = 0;
 let isAdministrator = true;
 let whenLoggedOut = () => {};
 
 /** A refusal, in the API's own words. */
 export class Refusal extends Error {
-  constructor(status, { __type, message } = {}) {
+  constructor(status, { __type = '', message = '' } = {}) {
     super(message || `The controller responded with ${status}.`);
     this.status = status;
     this.name = __type || 'Error';
@@ -22,13 +23,14 @@ export class Refusal extends Error {
 }
 
 export const chosenRegion = () => region;
+export const regionName = () => region || homeRegion;
 export const chooseRegion = name => { region = name; };
 export const onLoggedOut = then => { whenLoggedOut = then; };
 
 /** The time at the controller: clocks of browsers are wrong. In seconds, as the API has it. */
 export const now = () => (Date.now() + ahead_ms) / 1000;
 
-async function post(path, body, { signal, within = region } = {}) {
+async function post(path, body, { signal = undefined, within = region } = {}) {
   const headers = { 'x-berth-console': '1', 'content-type': 'application/json', 'x-berth-region': within };
   const answer = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body), signal }).catch(error => {
     throw signal?.aborted ? error : new Refusal(0, { __type: 'No response', message: 'The controller cannot be reached.' });
@@ -40,7 +42,7 @@ async function post(path, body, { signal, within = region } = {}) {
 }
 
 const entered = who => {
-  ({ regions, isAdministrator } = who);
+  ({ regions, isAdministrator, region: homeRegion } = who);
   return who;
 };
 export const login = async proof => entered(await (await post('login', proof)).json());
@@ -81,6 +83,9 @@ export async function denials(operation, requests) {
   }
   return found;
 }
+
+/** What `load` gives, or an empty list if the user may not call `operation`. A dry run leaves no denial in the audit trail. */
+export const ifAllowed = async (operation, load) => (await denials(operation, [{}]))[0] ? [] : load();
 
 /** Handles a denial of something that a page can do without. */
 export const unlessDenied = instead => refusal => {

@@ -4,7 +4,7 @@ import { html } from './view.js';
 import { call, denials } from './api.js';
 import { clusters } from './cluster.js';
 import { CAPACITY, CreateGroup, Resize } from './groups.js';
-import { Age, Commands, Loaded, OFTEN_MS, Status, amount, brief, count, quoted, to, useData } from './ui.js';
+import { Age, Commands, Facts, Loaded, OFTEN_MS, Status, amount, brief, count, quoted, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 /** The statuses of activities and refreshes, as `Status` knows them. */
@@ -30,7 +30,7 @@ async function everything() {
 export function Capacity() {
   const found = useData(everything, [], change => ['group', 'driver', 'cluster', 'task'].includes(change.kind), OFTEN_MS);
   return html`<${Loaded} from=${found}>${data => html`
-    <div class="head"><h1>Capacity</h1><span class="buttons">${data.drivers.length > 0 && html`<${CreateGroup} ...${data} />`}</span></div>
+    <div class="head"><h1>Capacity</h1><span class="buttons"><${CreateGroup} ...${data} /></span></div>
     <${Table} label="Groups" rows=${data.groups} id=${row => row.name}
       empty="No groups. A group starts a machine when a task fits nowhere, and removes machines that are idle." columns=${[
         { name: 'Group', by: row => row.name, cell: row => html`<a href=${to('group', row.name)}>${row.name}</a>` },
@@ -80,7 +80,7 @@ export function Group({ path: [name] }) {
       ? html`<h1>${name}</h1><p>This group does not exist.</p>` : html`
       <div class="head"><h1>${name}</h1><${Status} of=${state(group)} /><span class="buttons"><${Resize} group=${group} /></span></div>
       ${group.problem && html`<p class="fault">${group.problem}</p>`}
-      <${Facts} group=${group} />
+      <${GroupFacts} group=${group} />
       ${refresh && html`<p>Instance refresh: <${Status} of=${status(refresh.status)} />${', '}
         ${(refresh.total ?? 0) - (refresh.remaining ?? 0)} of ${count(refresh.total ?? 0, 'machine')} replaced. ${refresh.reason}</p>`}
       <${Reasons} title="Why not larger" reasons=${explanation?.notLarger} />
@@ -90,7 +90,7 @@ export function Group({ path: [name] }) {
       <${Commands} commands=${['describe', 'activities', 'refresh', 'delete'].map(verb => `berth capacity ${verb} ${quoted(name)}`)} />`}<//>`;
 }
 
-function Facts({ group }) {
+function GroupFacts({ group }) {
   const { provider, launchTemplate: template } = group;
   const others = [group.startingCount && `${group.startingCount} starting`, group.removingCount && `${group.removingCount} being removed`];
   const uses = provider && [provider.name, !provider.cluster && 'not associated', provider.isDefault && 'default',
@@ -109,8 +109,7 @@ function Facts({ group }) {
     'Launch template': template && `${template.name}, version ${template.versionNumber}`,
     Suspended: group.suspendedProcesses?.join(', '),
   };
-  return html`<dl class="facts">${Object.entries(facts).filter(([, value]) => value).map(([name, value]) => html`
-    <div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  return html`<${Facts} of=${facts} />`;
 }
 
 const Reasons = ({ title, reasons = [] }) => reasons.length > 0 && html`<h2>${title}</h2>

@@ -10,6 +10,8 @@ export async function clusters() {
   return described('ecs.v1.Clusters/DescribeClusters', {}, arns, 'clusters', 'clusters');
 }
 
+export const families = () => all('ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies', { status: 'ACTIVE' }, 'families');
+
 export async function services(cluster) {
   const arns = await all('ecs.v1.Services/ListServices', { cluster, maxResults: 100 }, 'serviceArns');
   return described('ecs.v1.Services/DescribeServices', { cluster }, arns, 'services', 'services', 10);

@@ -1,9 +1,12 @@
-// Task definitions: the families, a revision beside another, and a new one from JSON.
+// Task definitions: the families, and a revision beside another.
 
-import { html, useState } from './view.js';
+import { html } from './view.js';
 import { all, call } from './api.js';
-import { CreateService, RunTask } from './actions.js';
-import { Action, Age, Commands, Loaded, Status, aws, quoted, short, to, useData } from './ui.js';
+import { CreateService } from './actions.js';
+import { clusters } from './cluster.js';
+import { Register, written } from './register.js';
+import { RunTask } from './run.js';
+import { Age, Commands, Loaded, Status, aws, quoted, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 const LIST = 'ecs.v1.TaskDefinitions/ListTaskDefinitions';
@@ -19,51 +22,13 @@ export function Definitions() {
     }
     return [...newest.values()];
   }, [], isDefinition);
-  return html`<div class="head"><h1>Task definitions</h1><span class="buttons"><${Register} name="Register" to="a task definition" /></span></div>
+  return html`<div class="head"><h1>Task definitions</h1><span class="buttons"><${Register} label="Register task definition" /></span></div>
     <${Loaded} from=${found}>${families => html`<${Table} label="Task definitions" rows=${families} id=${row => row.family}
       empty="No task definitions are registered." columns=${[
         { name: 'Family', by: row => row.family, cell: row => html`<a href=${to('definition', row.family)}>${row.family}</a>` },
         { name: 'Newest', number: true, by: row => row.revision, cell: row => row.revision },
         { name: 'Active revisions', number: true, by: row => row.count, cell: row => row.count },
       ]} />`}<//>`;
-}
-
-/** What the API adds by itself and does not take. */
-const ADDED = ['taskDefinitionArn', 'revision', 'status', 'requiresAttributes', 'compatibilities', 'registeredAt', 'registeredBy', 'deregisteredAt', 'deleteRequestedAt'];
-const written = definition => JSON.stringify(Object.fromEntries(Object.entries(definition)
-  .filter(([name, value]) => !ADDED.includes(name) && !(Array.isArray(value) && !value.length))), (_name, value) =>
-  Array.isArray(value) && !value.length ? undefined : value, 2);
-
-const EXAMPLE = { family: 'web', containerDefinitions: [{ name: 'app', image: 'nginx', memory: 128, portMappings: [{ containerPort: 80 }] }] };
-
-/** What most definitions differ in; the rest is in the text. */
-function Fields({ text, setText }) {
-  let definition;
-  try {
-    definition = JSON.parse(text);
-  } catch (fault) {
-    return html`<p class="quiet" role="status">Invalid JSON: ${fault.message}</p>`;
-  }
-  const container = definition.containerDefinitions?.[0];
-  const port = container?.portMappings?.[0];
-  const field = (title, of, member, type = 'text') => of && html`<label>${title} <input type=${type} min="1" value=${of[member] ?? ''} onInput=${event => {
-    const value = event.target.value;
-    of[member] = type === 'number' && value ? Number(value) : value || undefined;
-    setText(JSON.stringify(definition, null, 2));
-  }} /></label>`;
-  return html`<p class="find">${field('Family', definition, 'family')} ${field('Image', container, 'image')}
-    ${field('Port', port, 'containerPort', 'number')} ${field('Memory, MiB', container, 'memory', 'number')} ${field('CPU units', container, 'cpu', 'number')}</p>`;
-}
-
-function Register({ name, to: what, from = EXAMPLE }) {
-  const [text, setText] = useState(() => written(from));
-  const act = () => call('ecs.v1.TaskDefinitions/RegisterTaskDefinition', JSON.parse(text));
-  const done = ({ taskDefinition }) => { location.hash = to('definition', taskDefinition.family, taskDefinition.revision); };
-  return html`<${Action} name=${name} to=${what} act=${act} done=${done}
-    commands=${['berth task-definition register -f FILE', 'aws ecs register-task-definition --cli-input-json file://FILE']}>
-    <${Fields} text=${text} setText=${setText} />
-    <label>Task definition JSON <textarea class="code" rows="18" spellcheck=${false} autofocus value=${text}
-      onInput=${event => setText(event.target.value)}></textarea></label><//>`;
 }
 
 export function Definition({ path: [named, revision], query }) {
@@ -74,19 +39,19 @@ export function Definition({ path: [named, revision], query }) {
     const arns = await all(LIST, { familyPrefix: family, sort: 'DESC' }, 'taskDefinitionArns', 5);
     const revisions = arns.map(short).filter(name => name.split(':')[0] === family).map(name => Number(name.split(':')[1]));
     const [shown, other] = await Promise.all([describe(wanted ? `${family}:${wanted}` : family), query.with && describe(`${family}:${query.with}`)]);
-    return { shown, other, revisions };
+    return { shown, other, revisions, known: await clusters() };
   }, [family, wanted, query.with], change => isDefinition(change) && change.id.startsWith(`${family}:`));
   const choose = name => event => {
     const chosen = { revision: wanted, with: query.with, [name]: event.target.value };
     location.hash = to(...['definition', family, chosen.revision].filter(Boolean), { with: chosen.with });
   };
-  return html`<${Loaded} from=${found}>${({ shown, other, revisions }) => html`
+  return html`<${Loaded} from=${found}>${({ shown, other, revisions, known }) => html`
     <p class="way"><a href="#/definitions">Task definitions</a></p>
     <div class="head"><h1>${family}:${shown.revision}</h1> <${Status} of=${shown.status} />
       <span>registered <${Age} of=${shown.registeredAt} /> ago by ${short(shown.registeredBy)}</span>
-      <span class="buttons"><${RunTask} taskDefinition=${`${family}:${shown.revision}`} />
-        <${CreateService} family=${family} taskDefinition=${`${family}:${shown.revision}`} />
-        <${Register} key=${shown.revision} name="New revision" to=${`of ${family}`} from=${shown} /></span></div>
+      <span class="buttons"><${RunTask} key=${shown.revision} taskDefinition=${`${family}:${shown.revision}`} />
+        <${CreateService} clusters=${known} definition=${`${family}:${shown.revision}`} />
+        <${Register} key=${shown.taskDefinitionArn} name="New revision" to=${`of ${family}`} from=${shown} /></span></div>
     <p class="find"><label>Revision <select onChange=${choose('revision')}>${revisions.map(one => html`
         <option selected=${one === shown.revision}>${one}</option>`)}</select></label>
       <label>Compared with <select onChange=${choose('with')}><option value="">none</option>${revisions.filter(one => one !== shown.revision).map(one => html`

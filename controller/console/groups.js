@@ -2,7 +2,9 @@
 
 import { html, useState } from './view.js';
 import { call } from './api.js';
+import { Check, Choice, Count, Fields, Text, option, useForm } from './forms.js';
 import { Action, berth, quoted, to } from './ui.js';
+import { undoOnFailure } from './undo.js';
 
 export const CAPACITY = 'capacity.v1.Capacity';
 const GROUPS = 'asg.v1.Groups';
@@ -61,14 +63,8 @@ async function createParts(form, driver, undo) {
 /** If a request is rejected, the earlier ones are undone. If that is not possible, the error says so. */
 async function create(form, driver) {
   const undo = [];
-  try {
-    await createParts(form, driver, undo);
-  } catch (fault) {
-    const succeeds = ([operation, request]) => call(operation, request).then(() => true, () => false);
-    while (!fault.isPassing && undo.length && await succeeds(undo.at(-1))) undo.pop();
-    if (undo.length) fault.message += ` Parts of the group exist. Finish it with the command below, or run: berth capacity delete ${form.name}`;
-    throw fault;
-  }
+  await undoOnFailure(undo, () => createParts(form, driver, undo),
+    `Parts of the group may exist. Finish it with the command below, or run: berth capacity delete ${form.name}`);
   if (!form.min) return;
   await call(`${GROUPS}/UpdateAutoScalingGroup`, { AutoScalingGroupName: form.name, MinSize: form.min }).catch(fault => {
     fault.message += ' The group was created, with a minimum of 0.';
@@ -76,40 +72,34 @@ async function create(form, driver) {
   });
 }
 
-const Count = ({ title, value, change, min = 0, max = undefined }) => html`<p><label>${title}
-  <input type="number" required min=${min} max=${max} value=${value} onInput=${event => change(Number(event.target.value))} /></label></p>`;
-
-const Choice = ({ title, value, change, options }) => html`<p><label>${title} <select value=${value} onChange=${event => change(event.target.value)}>
-  ${options.map(([key, text = key]) => html`<option value=${key}>${text}</option>`)}</select></label></p>`;
-
-const Check = ({ title, value, change }) => html`<p><label>
-  <input type="checkbox" checked=${value} onChange=${event => change(event.target.checked)} /> ${title}</label></p>`;
+const open = name => { location.hash = to('group', name); };
 
 /** A group with its launch template and capacity provider. */
-export function CreateGroup({ drivers, clusters, groups }) {
-  const [given, setGiven] = useState({});
-  const cluster = clusters.find(one => one.clusterName === (given.cluster ?? 'default')) ?? clusters[0] ?? {};
-  const driver = drivers.find(one => given.driver ? one.name === given.driver : one.isDefault) ?? drivers[0];
-  const isFirst = !cluster.registeredContainerInstancesCount && !cluster.defaultCapacityProviderStrategy?.length
-    && !groups.some(group => group.cluster === cluster.clusterName);
-  const form = { name: '', min: 0, max: 4, shape: '', zones: '', fargate: isFirst, isDefault: isFirst, ...given, cluster: cluster.clusterName ?? 'default' };
-  const set = field => value => setGiven(before => ({ ...before, [field]: value }));
-  const optional = (option, value) => value ? [option, value] : [];
-  const command = berth(form.cluster, 'capacity', 'create', form.name || 'NAME', '--max', form.max, ...optional('--min', form.min), '--driver', driver.name,
-    ...optional('--shape', form.shape), ...optional('--zone', split(form.zones).join(',')), `--default=${form.isDefault}`, `--fargate=${form.fargate}`);
-  return html`<${Action} name="Create" to="a group" act=${() => create(form, driver)} commands=${[command]}
-    needs=${[`${GROUPS}/CreateAutoScalingGroup`]} done=${() => { location.hash = to('group', form.name); }}>
-    <p><label>Name <input required autofocus pattern=${NAME} title="Letters, digits, - and _. It cannot begin with aws, ecs or fargate."
-      value=${form.name} onInput=${event => set('name')(event.target.value)} /></label></p>
-    <${Count} title="Minimum machines" value=${form.min} max=${form.max} change=${set('min')} />
-    <${Count} title="Maximum machines" value=${form.max} change=${set('max')} />
-    <${Choice} title="Cluster" value=${form.cluster} change=${set('cluster')} options=${clusters.map(one => [one.clusterName])} />
-    <${Choice} title="Driver" value=${driver.name} change=${name => setGiven(before => ({ ...before, driver: name, shape: '' }))} options=${drivers.map(one => [one.name])} />
-    <${Choice} title="Shape" value=${form.shape} change=${set('shape')} options=${[['', 'Any that fits'], ...(driver.shapes ?? []).map(shape => [shape.name])]} />
-    <p><label>Zones <input placeholder="automatic, or a,b" value=${form.zones} onInput=${event => set('zones')(event.target.value)} /></label></p>
-    <${Check} title="Make it the cluster's default capacity provider strategy" value=${form.isDefault} change=${set('isDefault')} />
-    <${Check} title="Grow for Fargate tasks" value=${form.fargate} change=${set('fargate')} />
-  <//>`;
+export function CreateGroup({ drivers, clusters, groups, label = 'Create group', done = open }) {
+  const clusterOf = name => clusters.find(one => one.clusterName === (name ?? 'default')) ?? clusters[0] ?? {};
+  const [form, bind] = useForm(edits => {
+    const cluster = clusterOf(edits.cluster);
+    const isFirst = !cluster.registeredContainerInstancesCount && !cluster.defaultCapacityProviderStrategy?.length
+      && !groups.some(group => group.cluster === cluster.clusterName);
+    return { name: '', min: 0, max: 4, shape: '', zones: '', fargate: isFirst, isDefault: isFirst, cluster: cluster.clusterName ?? 'default',
+      driver: (drivers.find(one => one.isDefault) ?? drivers[0])?.name };
+  });
+  const driver = drivers.find(one => one.name === form.driver) ?? {};
+  const command = berth(form.cluster, 'capacity', 'create', form.name || 'NAME', '--max', form.max, ...option('--min', form.min || ''), '--driver', driver.name,
+    ...option('--shape', form.shape), ...option('--zone', split(form.zones).join(',')), `--default=${form.isDefault}`, `--fargate=${form.fargate}`);
+  return html`<${Action} name="Create" to="a group of machines" label=${label} act=${() => create(form, driver)} commands=${[command]}
+    needs=${[`${GROUPS}/CreateAutoScalingGroup`]} done=${() => done(form.name)}
+    unavailable=${!drivers.length && 'No machine driver is configured. Start the controllers with --drivers FILE.'}><${Fields}>
+    <${Text} label="Name" required autofocus pattern=${NAME} hint="It cannot begin with aws, ecs or fargate" ...${bind('name')} />
+    <${Count} label="Minimum machines" max=${form.max} ...${bind('min')} />
+    <${Count} label="Maximum machines" ...${bind('max')} />
+    <${Choice} label="Cluster" options=${clusters.map(one => one.clusterName)} ...${bind('cluster')} />
+    <${Choice} label="Driver" options=${drivers.map(one => one.name)} ...${bind('driver', 'shape')} />
+    <${Choice} label="Shape" options=${[['', 'Any that fits'], ...(driver.shapes ?? []).map(shape => shape.name)]} ...${bind('shape')} />
+    <${Text} label="Zones" placeholder="automatic, or a,b" ...${bind('zones')} />
+    <${Check} label="Make it the cluster's default capacity provider strategy" ...${bind('isDefault')} />
+    <${Check} label="Grow for Fargate tasks" ...${bind('fargate')} />
+  <//><//>`;
 }
 
 /** Only sizes that were edited are sent, because managed scaling changes the desired capacity meanwhile. */
@@ -130,8 +120,8 @@ export function Resize({ group }) {
   return html`<${Action} name="Resize" to=${group.name} needs=${[`${GROUPS}/UpdateAutoScalingGroup`, request]}
     act=${() => call(`${GROUPS}/UpdateAutoScalingGroup`, { ...request, ...given })} done=${() => setGiven({})}
     commands=${commands.map(words => words.map(quoted).join(' '))}>
-    ${sizes.map(([field, title, current]) => html`<${Count} title=${title} value=${given[field] ?? current ?? 0}
-      change=${value => setGiven(before => ({ ...before, [field]: value }))} />`)}
+    <${Fields}>${sizes.map(([field, title, current]) => html`<${Count} label=${title} value=${field in given ? given[field] : current ?? 0}
+      change=${value => setGiven(before => ({ ...before, [field]: value }))} />`)}<//>
     ${group.provider?.managedScaling && html`<p>Managed scaling changes the desired number as tasks need, between the minimum and the maximum.</p>`}
   <//>`;
 }

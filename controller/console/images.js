@@ -1,8 +1,10 @@
 // The registry: repositories, their images, and the services that use them.
 
 import { html } from './view.js';
-import { all, unlessDenied } from './api.js';
-import { Age, Commands, Loaded, OFTEN_MS, brief, quoted, to, useData } from './ui.js';
+import { all, call, unlessDenied } from './api.js';
+import { clusters } from './cluster.js';
+import { Check, Fields, Text, useForm } from './forms.js';
+import { Action, Age, Commands, Loaded, OFTEN_MS, aws, brief, quoted, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 /** Summaries need a request for each repository. With more repositories, only opened rows load their images. */
@@ -66,9 +68,21 @@ function Repository({ of: { repositoryName: name, berthUri } }) {
     <${Commands} commands=${[`berth image list ${quoted(name)}`, `aws ecr describe-images --repository-name ${quoted(name)}`]} />`;
 }
 
+function CreateRepository() {
+  const operation = 'ecr.v1.Registries/CreateRepository';
+  const [form, bind, reset] = useForm({ name: '', isImmutable: false });
+  const request = { repositoryName: form.name, imageTagMutability: form.isImmutable ? 'IMMUTABLE' : 'MUTABLE' };
+  // A key that is limited to a cluster may create repositories under the cluster's name.
+  const samples = ['new', ...(useData(clusters, [], () => false).data ?? []).map(one => `${one.clusterName}/new`)];
+  return html`<${Action} name="Create" to="a repository" label="Create repository" act=${() => call(operation, request)} done=${reset}
+    needs=${[operation, ...samples.map(repositoryName => ({ repositoryName }))]} commands=${[aws('ecr', 'CreateRepository', request)]}><${Fields}>
+      <${Text} label="Name" required autofocus placeholder="shop/web" ...${bind('name')} />
+      <${Check} label="Tags cannot be moved to another image" ...${bind('isImmutable')} /><//><//>`;
+}
+
 export function Images() {
   const found = useData(repositories, [], concerns, OFTEN_MS);
-  return html`<h1>Images</h1><${Loaded} from=${found}>${rows => html`
+  return html`<div class="head"><h1>Images</h1><span class="buttons"><${CreateRepository} /></span></div><${Loaded} from=${found}>${rows => html`
     <${Table} label="Repositories" rows=${rows} id=${row => row.repositoryName} called=${row => row.repositoryName}
       empty=${html`No repositories. Add one with <code>berth image push IMAGE</code> or <code>berth up NAME .</code>`}
       detail=${row => html`<${Repository} of=${row} />`} columns=${[

@@ -3,6 +3,7 @@
 import { html } from './view.js';
 import { clusters, faultsOf, instances, load, room, zoneOf } from './cluster.js';
 import { Drain } from './actions.js';
+import { AddHost } from './hosts.js';
 import { Commands, Loaded, Meter, OFTEN_MS, Status, amount, berth, brief, clusterOf, count, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
@@ -30,7 +31,8 @@ const state = host => !host.agentConnected ? 'disconnected' : host.healthStatus?
 
 export function Instances({ query }) {
   const found = useData(everything, [], change => change.kind === 'instance' || change.kind === 'task', OFTEN_MS);
-  return html`<h1>Instances</h1><${Loaded} from=${found}>${hosts => {
+  const known = useData(clusters, [], change => change.kind === 'cluster');
+  return html`<div class="head"><h1>Instances</h1><span class="buttons">${known.data && html`<${AddHost} clusters=${known.data} />`}</span></div><${Loaded} from=${found}>${hosts => {
     const zones = [...new Set(hosts.map(host => host.zone))].sort();
     const opened = hosts.find(host => brief(host.containerInstanceArn) === query.open)?.containerInstanceArn;
     return html`
@@ -41,7 +43,8 @@ export function Instances({ query }) {
           <${Meter} name=${`Memory of zone ${zone}`} used=${sum('usedMemory')} reserved=${sum('reservedMemory')} of=${sum('memory')} /></li>`;
       })}</ul>
       <${Table} label="Instances, the fullest first" rows=${hosts} id=${row => row.containerInstanceArn} sorted=${{ column: 5, down: true }} opened=${opened}
-        empty="No agent has registered." detail=${row => html`<${OnHost} host=${row} />`} columns=${[
+        empty=${html`No instances. Add a host, or a <a href="#/capacity">capacity provider</a> that starts machines.`}
+        detail=${row => html`<${OnHost} host=${row} />`} columns=${[
           { name: 'Instance', cell: row => html`<span title=${row.ec2InstanceId}>${brief(row.containerInstanceArn)}</span>` },
           { name: 'Zone', by: row => row.zone, cell: row => row.zone },
           { name: 'State', by: state, cell: row => html`<${Status} of=${state(row)} /> ${faultsOf(row)}` },

@@ -14,12 +14,22 @@ import { Instances } from './instances.js';
 import { LogsPage } from './logs.js';
 import { Terminal } from './terminal.js';
 import { Definition, Definitions } from './definitions.js';
-import { Alarms, Balancers, Clusters, Controllers, Events, Names, Volumes } from './others.js';
+import { Alarms } from './alarms.js';
+import { Balancers } from './balancers.js';
+import { Cluster, Clusters } from './clusters.js';
+import { NewService } from './launch.js';
+import { Controllers, Events, Volumes } from './others.js';
+import { NewStack } from './changes.js';
+import { Schedule, Schedules } from './schedules.js';
+import { Stack, Stacks } from './stacks.js';
+import { Values } from './values.js';
 
 const PAGES = {
   '': [Start, 'Start'],
   services: [Services, 'Services'],
   tasks: [Tasks, 'Tasks'],
+  schedules: [Schedules, 'Schedules'],
+  stacks: [Stacks, 'Stacks'],
   instances: [Instances, 'Instances'],
   capacity: [Capacity, 'Capacity'],
   volumes: [Volumes, 'Volumes'],
@@ -28,7 +38,7 @@ const PAGES = {
   images: [Images, 'Images'],
   balancers: [Balancers, 'Load balancers'],
   alarms: [Alarms, 'Alarms'],
-  values: [Names, 'Secrets and parameters'],
+  values: [Values, 'Secrets and parameters'],
   events: [Events, 'Events'],
   audit: [Audit, 'Audit trail'],
   clusters: [Clusters, 'Clusters'],
@@ -36,6 +46,7 @@ const PAGES = {
 };
 /** The request without which a page has nothing to show. */
 const NEEDS = {
+  stacks: ['cloudformation.v1.Stacks/ListStacks'],
   capacity: ['capacity.v1.Capacity/DescribeMachineDrivers'],
   definitions: ['ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies'],
   images: ['ecr.v1.Registries/DescribeRepositories'],
@@ -46,9 +57,14 @@ const NEEDS = {
   clusters: ['ecs.v1.Clusters/ListClusters'],
   controllers: ['admin.v1.Admin/ListControllers'],
 };
-/** Reached from others. */
+/** Reached from others: the page, the list that it belongs to, and its title unless that is its last argument. */
 const BELOW = {
   service: [Service, 'services'],
+  'new-service': [NewService, 'services', 'Create a service'],
+  'new-stack': [NewStack, 'stacks', 'Change a stack'],
+  stack: [Stack, 'stacks'],
+  schedule: [Schedule, 'schedules'],
+  cluster: [Cluster, 'clusters'],
   task: [Task, 'tasks'],
   terminal: [Terminal, 'tasks'],
   group: [Group, 'capacity'],
@@ -100,10 +116,10 @@ function Frame({ who }) {
     document.addEventListener('visibilitychange', look);
     return () => { document.removeEventListener('visibilitychange', look); pause(); };
   }, [region]);
-  const [Page, name] = PAGES[page] || BELOW[page] || [Lost, ''];
+  const [Page, name, title] = PAGES[page] || BELOW[page] || [Lost, ''];
   const isBelow = page in BELOW;
   useEffect(() => {
-    document.title = `${isBelow ? rest.at(-1).slice(0, 20) : name || 'Not found'} – Berth`;
+    document.title = `${isBelow ? title ?? rest.at(-1)?.slice(0, 20) : name || 'Not found'} – Berth`;
   }, [location.hash]);
   const choose = event => {
     chooseRegion(event.target.value);

@@ -1,27 +1,18 @@
-// Pages that are a list: clusters, controllers, volumes, events, secrets and parameters, load balancers, alarms.
+// Pages that are a list: the common frame, and controllers, volumes and events.
 
 import { html, useEffect, useState } from './view.js';
-import { all, call, listen, parts } from './api.js';
+import { call, listen, parts } from './api.js';
 import { clusters } from './cluster.js';
 import { Age, Commands, Fault, Loaded, OFTEN_MS, Status, brief, short, to, useData } from './ui.js';
-import { Chart } from './metrics.js';
 import { Table } from './table.js';
 
-/** A page with one table. */
-function List({ title, load, concerns, commands, ...table }) {
-  const found = useData(load, [], concerns, OFTEN_MS);
-  return html`<h1>${title}</h1><${Loaded} from=${found}>${rows => html`
-    <${Table} label=${title} rows=${rows} ...${table} /><${Commands} commands=${commands} />`}<//>`;
+/** A page with one table. Its `buttons` and the `actions` of a row get the function that reloads it. */
+export function List({ title, load, concerns, commands, buttons, actions, columns, period_ms = OFTEN_MS, ...table }) {
+  const found = useData(load, [], concerns, period_ms);
+  const shown = actions ? [...columns, { name: 'Actions', cell: row => actions(row, found.reload) }] : columns;
+  return html`<div class="head"><h1>${title}</h1><span class="buttons">${buttons?.(found.reload)}</span></div>
+    <${Loaded} from=${found}>${rows => html`<${Table} label=${title} rows=${rows} columns=${shown} ...${table} /><${Commands} commands=${commands} />`}<//>`;
 }
-
-export const Clusters = () => html`<${List} title="Clusters" load=${clusters} id=${row => row.clusterArn} commands=${['berth cluster list', 'aws ecs list-clusters']} columns=${[
-  { name: 'Cluster', by: row => row.clusterName, cell: row => row.clusterName },
-  { name: 'State', cell: row => html`<${Status} of=${row.status} />` },
-  { name: 'Services', number: true, by: row => row.activeServicesCount || 0, cell: row => row.activeServicesCount || 0 },
-  { name: 'Running tasks', number: true, by: row => row.runningTasksCount || 0, cell: row => row.runningTasksCount || 0 },
-  { name: 'Pending tasks', number: true, by: row => row.pendingTasksCount || 0, cell: row => row.pendingTasksCount || 0 },
-  { name: 'Instances', number: true, by: row => row.registeredContainerInstancesCount || 0, cell: row => row.registeredContainerInstancesCount || 0 },
-]} />`;
 
 export const Controllers = () => html`<${List} title="Controllers" load=${async () => (await call('admin.v1.Admin/ListControllers')).controllers}
   id=${row => row.controllerId} commands=${['berth controller list']} columns=${[
@@ -37,7 +28,8 @@ async function volumes() {
   return (await Promise.all((await clusters()).map(of))).flat();
 }
 
-export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']} columns=${[
+export const Volumes = () => html`<${List} title="Volumes" load=${volumes} id=${row => `${row.cluster}/${row.name}`} commands=${['berth volume list']}
+  empty="No persistent volumes. A volume is created when the first task that mounts it starts." columns=${[
   { name: 'Volume', by: row => row.name, cell: row => row.name },
   { name: 'State', cell: row => html`<${Status} of=${row.status} />` },
   { name: 'Cluster', by: row => row.cluster, cell: row => row.cluster },
@@ -75,56 +67,3 @@ export function Events() {
       { name: 'Message', cell: row => html`<span class="text">${row.message}</span>` },
     ]} />`}<${Commands} commands=${['berth events -f']} />`;
 }
-
-/** Names only: what they hold is for tasks, and for `berth` when somebody asks. */
-export const Names = () => html`<${List} title="Secrets and parameters" id=${row => row.arn} empty="No secrets or parameters."
-  commands=${['berth secret list', 'berth parameter list']} load=${async () => {
-    const [secrets, parameters] = await Promise.all([
-      all('secretsmanager.v1.Secrets/ListSecrets', {}, 'SecretList'), all('ssm.v1.Parameters/DescribeParameters', {}, 'Parameters')]);
-    return [...secrets.map(one => ({ kind: 'Secret', name: one.Name, arn: one.ARN, at: one.LastChangedDate, about: one.Description })),
-      ...parameters.map(one => ({ kind: one.Type, name: one.Name, arn: one.ARN || one.Name, at: one.LastModifiedDate, about: one.Description }))];
-  }} columns=${[
-    { name: 'Name', by: row => row.name, cell: row => row.name },
-    { name: 'Kind', by: row => row.kind, cell: row => row.kind },
-    { name: 'Changed', by: row => -row.at, cell: row => row.at && html`<${Age} of=${row.at} /> ago` },
-    { name: 'Description', cell: row => html`<span class="text">${row.about}</span>` },
-  ]} />`;
-
-async function balancers() {
-  const [{ LoadBalancers = [] }, { TargetGroups = [] }] = await Promise.all([
-    call('elb.v2.LoadBalancers/DescribeLoadBalancers'), call('elb.v2.TargetGroups/DescribeTargetGroups')]);
-  const health = await Promise.all(TargetGroups.map(async group => ({ ...group,
-    targets: (await call('elb.v2.TargetGroups/DescribeTargetHealth', { TargetGroupArn: group.TargetGroupArn })).TargetHealthDescriptions || [] })));
-  return LoadBalancers.map(one => ({ ...one, groups: health.filter(group => group.LoadBalancerArns.includes(one.LoadBalancerArn)) }));
-}
-const isHealthy = target => target.TargetHealth?.State === 'healthy';
-
-export const Balancers = () => html`<${List} title="Load balancers" load=${balancers} id=${row => row.LoadBalancerArn}
-  empty=${html`No load balancers. Create one with <code>berth service create --expose</code>.`} commands=${['berth load-balancer list', 'aws elbv2 describe-load-balancers']}
-  detail=${row => row.groups.map(group => html`<h2>${group.TargetGroupName}</h2><${Table} label=${group.TargetGroupName} rows=${group.targets}
-    id=${one => `${one.Target.Id}:${one.Target.Port}`} empty="No target." columns=${[
-      { name: 'Target', cell: one => `${one.Target.Id}:${one.Target.Port}` },
-      { name: 'State', cell: one => html`<${Status} of=${one.TargetHealth.State} />` },
-      { name: 'Reason', cell: one => one.TargetHealth.Description },
-    ]} />`)} columns=${[
-    { name: 'Name', by: row => row.LoadBalancerName, cell: row => row.LoadBalancerName },
-    { name: 'Type', by: row => row.Type, cell: row => row.Type },
-    { name: 'Address', cell: row => row.DNSName },
-    { name: 'Healthy targets', cell: row => row.groups.map(group => `${group.targets.filter(isHealthy).length} of ${group.targets.length}`).join(', ') || '–' },
-  ]} />`;
-
-const alarms = async () => {
-  const { MetricAlarms = [], CompositeAlarms = [] } = await call('cloudwatch.v1.Alarms/DescribeAlarms');
-  return [...MetricAlarms, ...CompositeAlarms].sort((left, right) => (left.StateValue === 'ALARM' ? 0 : 1) - (right.StateValue === 'ALARM' ? 0 : 1));
-};
-
-export const Alarms = () => html`<${List} title="Alarms" load=${alarms} concerns=${change => change.kind === 'alarm'} id=${row => row.AlarmArn}
-  empty=${html`No alarms. Create one with <code>berth alarm create</code>.`} commands=${['berth alarm list', 'aws cloudwatch describe-alarms']}
-  detail=${row => row.MetricName ? html`<${Chart} title=${`${row.Namespace} ${row.MetricName}`} threshold=${row.Threshold} metric=${{
-    Namespace: row.Namespace, MetricName: row.MetricName, Dimensions: row.Dimensions, Period: row.Period, Statistics: [row.Statistic || 'Average'] }} />`
-    : html`<p>${row.AlarmRule || row.StateReason}</p>`} columns=${[
-    { name: 'State', by: row => row.StateValue, cell: row => html`<${Status} of=${row.StateValue} />` },
-    { name: 'Alarm', by: row => row.AlarmName, cell: row => row.AlarmName },
-    { name: 'Since', cell: row => row.StateTransitionedTimestamp && html`<${Age} of=${row.StateTransitionedTimestamp} />` },
-    { name: 'Reason', cell: row => html`<span class="text">${row.StateReason}</span>` },
-  ]} />`;

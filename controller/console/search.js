@@ -1,8 +1,9 @@
 // `/` finds anything by its name, wherever somebody is.
 
 import { html, useEffect, useRef, useState } from './view.js';
-import { all } from './api.js';
-import { clusters, instances, load, services } from './cluster.js';
+import { clusters, families, instances, load, services } from './cluster.js';
+import { jobsOf } from './schedules.js';
+import { visibleStacks } from './stacks.js';
 import { brief, clusterOf, short, to } from './ui.js';
 
 const MOST = 12;
@@ -13,18 +14,20 @@ async function everything() {
   const orNone = promise => promise.catch(() => []);
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => orNone(load(cluster.clusterName)))).then(lists => lists.flat());
-  const [allServices, hosts, tasks, families] = await Promise.all([
+  const [allServices, hosts, tasks, names, allStacks, jobs] = await Promise.all([
     each(services), each(instances),
     each(async cluster => ((await load(cluster)).tasks || []).map(task => ({ ...task, cluster }))),
-    orNone(all('ecs.v1.TaskDefinitions/ListTaskDefinitionFamilies', { status: 'ACTIVE' }, 'families')),
+    orNone(families()), orNone(visibleStacks()), orNone(jobsOf(found)),
   ]);
   return [
     ...allServices.map(one => ({ kind: 'Service', name: one.serviceName, more: clusterOf(one.serviceArn), href: to('service', clusterOf(one.serviceArn), one.serviceName) })),
-    ...families.map(name => ({ kind: 'Task definition', name, href: to('definition', name) })),
+    ...names.map(name => ({ kind: 'Task definition', name, href: to('definition', name) })),
     ...hosts.map(one => ({ kind: 'Instance', name: brief(one.containerInstanceArn), more: `${one.ec2InstanceId || ''} ${short(one.containerInstanceArn)}`,
       href: to('instances', { open: brief(one.containerInstanceArn) }) })),
     ...tasks.map(one => ({ kind: 'Task', name: brief(one.taskId), more: `${one.service || ''} ${one.taskId}`, href: to('task', one.cluster, one.taskId) })),
-    ...found.map(one => ({ kind: 'Cluster', name: one.clusterName, href: to('clusters') })),
+    ...allStacks.map(one => ({ kind: 'Stack', name: one.StackName, href: to('stack', one.StackName) })),
+    ...jobs.map(one => ({ kind: 'Schedule', name: one.name, href: to('schedule', one.name) })),
+    ...found.map(one => ({ kind: 'Cluster', name: one.clusterName, href: to('cluster', one.clusterName) })),
   ];
 }
 

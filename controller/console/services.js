@@ -3,13 +3,14 @@
 import { html } from './view.js';
 import { all, call, described } from './api.js';
 import { clusters, isFailure, load, rollout, services, tasks, trouble } from './cluster.js';
-import { Continue, DeleteService, Deploy, RollBack, Scale } from './actions.js';
+import { Continue, CreateService, DeleteService, Deploy, RollBack, Scale } from './actions.js';
 import { Explain } from './explain.js';
 import { ServiceLog } from './logs.js';
 import { ServiceMetrics } from './metrics.js';
+import { addressesOf } from './routes.js';
 import { ServiceTable, Stopped } from './start.js';
 import { TaskTable } from './tasks.js';
-import { Age, Commands, Loaded, Meter, OFTEN_MS, Status, amount, berth, clusterOf, duration, short, to, useData } from './ui.js';
+import { Address, Age, Commands, Loaded, Meter, OFTEN_MS, Status, Tabs, amount, berth, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
 
 export function Services() {
@@ -17,7 +18,8 @@ export function Services() {
     const there = await clusters();
     return { clusters: there, services: (await Promise.all(there.map(cluster => services(cluster.clusterName)))).flat() };
   }, [], change => ['service', 'task', 'cluster'].includes(change.kind));
-  return html`<h1>Services</h1><${Loaded} from=${found}>${data => html`<${ServiceTable} ...${data} />`}<//>`;
+  return html`<div class="head"><h1>Services</h1><span class="buttons">${found.data && html`<${CreateService} clusters=${found.data.clusters} />`}</span></div>
+    <${Loaded} from=${found}>${data => html`<${ServiceTable} ...${data} />`}<//>`;
 }
 
 const TABS = { '': 'Tasks', deployments: 'Deployments', logs: 'Logs', events: 'Events', metrics: 'Metrics', place: 'Placement' };
@@ -31,20 +33,19 @@ export function Service({ path: [cluster, name], query }) {
   }, [cluster, name], concerned);
   const tab = query.tab || '';
   return html`<${Loaded} from=${found}>${service => html`
-    <p class="way"><a href="#/services">Services</a> / ${cluster}</p>
+    <p class="way"><a href="#/services">Services</a> / <a href=${to('cluster', cluster)}>${cluster}</a></p>
     <div class="head"><h1>${name}</h1> <${Status} of=${trouble(service) || rollout(service) || service.status} />
       <span>${service.runningCount || 0} of ${service.desiredCount || 0} running, ${short(service.taskDefinition)}</span>
-      <${Address} service=${service} />
       <span class="buttons"><${Scale} service=${service} /> <${RollBack} service=${service} /> <${Deploy} service=${service} /> <${DeleteService} service=${service} /></span></div>
+    <${Addresses} service=${service} />
     <${Progress} service=${service} />
     <${Use} cluster=${cluster} name=${name} />
-    <nav class="tabs" aria-label="About the service">${Object.entries(TABS).map(([path, title]) => html`
-      <a href=${to('service', cluster, name, { tab: path })} aria-current=${tab === path ? 'page' : undefined}>${title}</a>`)}</nav>
+    <${Tabs} label="About the service" tabs=${TABS} current=${tab} href=${path => to('service', cluster, name, { tab: path })} />
     ${tab === '' && html`<${OfService} service=${service} cluster=${cluster} name=${name} concerned=${concerned} />`}
     ${tab === 'deployments' && html`<${Deployments} service=${service} />`}
     ${tab === 'logs' && html`<${ServiceLog} cluster=${cluster} name=${name} />`}
     ${tab === 'events' && html`<${Events} service=${service} />`}
-    ${tab === 'metrics' && html`<${ServiceMetrics} cluster=${cluster} name=${name} />`}
+    ${tab === 'metrics' && html`<${ServiceMetrics} service=${service} range=${query.range} />`}
     ${tab === 'place' && html`<${Explain} cluster=${cluster} subject=${{ service: name }} />`}`}<//>`;
 }
 
@@ -60,14 +61,23 @@ function OfService({ service, cluster, name, concerned }) {
     <${Stopped} tasks=${failed} />`}<//>`;
 }
 
-/** Where people find it, if it goes through a gateway. */
-function Address({ service }) {
+async function gatewayUrls(serviceRevisionArns) {
+  if (!serviceRevisionArns.length) return [];
+  const { serviceRevisions = [] } = await call('ecs.v1.ServiceDeployments/DescribeServiceRevisions', { serviceRevisionArns });
+  return serviceRevisions.flatMap(revision => revision.ecsManagedResources?.gatewayConnections || []).map(connection => connection.serviceUrl);
+}
+
+/** Where clients reach it, through a gateway or its load balancers. */
+function Addresses({ service }) {
   const arns = (service.currentServiceRevisions || []).map(revision => revision.arn);
-  const found = useData(async () => arns.length
-    ? (await call('ecs.v1.ServiceDeployments/DescribeServiceRevisions', { serviceRevisionArns: arns })).serviceRevisions : [],
-  [arns.join()], () => false);
-  const made = (found.data || []).flatMap(revision => revision.ecsManagedResources?.gatewayConnections || []);
-  return [...new Set(made.map(connection => connection.serviceUrl))].map(url => html`<a href=${url}>${url}</a>`);
+  const found = useData(async () => {
+    const urls = await gatewayUrls(arns);
+    return [...new Set(urls.length ? urls : await addressesOf(service))];
+  }, [arns.join()], () => false, 6 * OFTEN_MS);
+  const isLocal = name => /(^|[./])localhost\b|^127\.|^\[::1]/.test(name);
+  return found.data?.length > 0 && html`<p class="addresses">${found.data.map(address => html`<${Address} of=${address} />`)}
+    ${found.data.some(isLocal) && !isLocal(location.hostname) && html`<span class="quiet">Names under .localhost work only on a proxy host. From
+      elsewhere, use that host’s address, or give the controllers a <code>--traffic-domain</code>.</span>`}</p>`;
 }
 
 /** What its tasks use, beside what they reserve. */

@@ -9,6 +9,10 @@ import { Explain } from './explain.js';
 import { groupsOf } from './capacity.js';
 import { LastLines } from './logs.js';
 import { RollBack, Scale } from './actions.js';
+import { lastError, visibleRules } from './rules.js';
+import { jobsOf } from './schedules.js';
+import { visibleStacks } from './stacks.js';
+import { FirstSteps } from './steps.js';
 
 /** What is not there in this deployment, or not for this key, is nothing that is wrong. */
 const orNone = promise => promise.catch(() => []);
@@ -16,22 +20,25 @@ const orNone = promise => promise.catch(() => []);
 async function look() {
   const found = await clusters();
   const each = load => Promise.all(found.map(cluster => load(cluster.clusterName))).then(lists => lists.flat());
-  const [allServices, stopped, hosts, controllers, alarms, groups] = await Promise.all([
+  const [allServices, stopped, hosts, controllers, alarms, groups, allStacks, jobs, allRules] = await Promise.all([
     each(services),
     each(cluster => tasks(cluster, { desiredStatus: 'STOPPED' }, 3)),
     each(cluster => instances(cluster).catch(unlessDenied([]))),
     orNone(call('admin.v1.Admin/ListControllers').then(answer => answer.controllers)),
     orNone(call('cloudwatch.v1.Alarms/DescribeAlarms', { StateValue: 'ALARM' }).then(answer => answer.MetricAlarms || [])),
     orNone(groupsOf(found)),
+    orNone(visibleStacks()),
+    orNone(jobsOf(found)),
+    orNone(visibleRules()),
   ]);
   const waiting = found.filter(cluster => cluster.pendingTasksCount > 0);
   const pending = (await Promise.all(waiting.map(cluster => tasks(cluster.clusterName, {}, 5)))).flat()
     .filter(task => !serviceOf(task) && ['PROVISIONING', 'PENDING'].includes(task.lastStatus));
-  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending };
+  return { clusters: found, services: allServices, failed: stopped.filter(isFailure), hosts, controllers, alarms, groups, pending, stacks: allStacks, jobs, rules: allRules };
 }
 
 /** One line for each thing that somebody should look at. */
-function problems({ services, hosts, controllers, alarms, groups, pending }) {
+function problems({ services, hosts, controllers, alarms, groups, pending, stacks, jobs, rules }) {
   const ofServices = services.filter(trouble).map(service => {
     const [cluster, primary] = [clusterOf(service.serviceArn), service.deployments?.find(one => one.status === 'PRIMARY') || {}];
     return {
@@ -53,20 +60,33 @@ function problems({ services, hosts, controllers, alarms, groups, pending }) {
   const ofControllers = controllers.filter(one => !one.reachable).map(one => ({
     id: one.controllerId, state: 'unreachable', kind: 'Controller', name: one.address, href: to('controllers'), what: 'is not responding',
   }));
-  const ofAlarms = alarms.map(alarm => ({
+  // Target tracking has an alarm that fires whenever a service is idle.
+  const ofAlarms = alarms.filter(alarm => !/^TargetTracking-.*-AlarmLow-/.test(alarm.AlarmName)).map(alarm => ({
     id: alarm.AlarmArn, state: 'ALARM', kind: 'Alarm', name: alarm.AlarmName, href: to('alarms'), what: alarm.StateReason,
   }));
   const ofGroups = groups.filter(group => group.problem).map(group => ({
     id: group.arn, state: 'degraded', kind: 'Group', name: group.name, href: to('group', group.name),
     what: 'cannot start or remove machines', why: group.problem,
   }));
-  return [...ofServices, ...ofControllers, ...ofHosts, ...ofGroups, ...ofAlarms, ...ofTasks];
+  const ofStacks = stacks.filter(stack => !stack.ParentId && /FAILED$|^ROLLBACK_COMPLETE$/.test(stack.StackStatus)).map(stack => ({
+    id: stack.StackId, state: stack.StackStatus, kind: 'Stack', name: stack.StackName, href: to('stack', stack.StackName),
+    what: 'its last operation failed', why: stack.StackStatusReason,
+  }));
+  const ofJobs = jobs.filter(job => job.state === 'ENABLED' && /FAILED|TIMED_OUT|NO_CAPACITY|DENIED/.test(job.lastRun?.status)).map(job => ({
+    id: job.arn, state: job.lastRun.status, kind: 'Schedule', name: job.name, href: to('schedule', job.name), what: 'its last run failed', why: job.lastRun.reason,
+  }));
+  const ofRules = rules.filter(rule => rule.Deliveries?.IsFailing).map(rule => ({
+    id: `deliveries ${rule.Arn}`, state: 'FAILING', kind: 'Rule', name: rule.Name, href: to('schedules', { 'event-rules.open': rule.Arn }),
+    what: 'cannot deliver its events', why: lastError(rule),
+  }));
+  return [...ofServices, ...ofControllers, ...ofHosts, ...ofGroups, ...ofStacks, ...ofJobs, ...ofRules, ...ofAlarms, ...ofTasks];
 }
 
 export function Start() {
   const seen = useData(look, [], undefined, OFTEN_MS);
   return html`<${Loaded} from=${seen}>${data => {
     const wrong = problems(data);
+    const first = data.clusters.find(one => one.registeredContainerInstancesCount) ?? data.clusters.find(one => one.clusterName === 'default') ?? data.clusters[0];
     return html`
       <div role="status"><h1>${wrong.length ? count(wrong.length, 'problem needs', 'problems need') + ' attention' : 'No problems'}</h1></div>
       ${wrong.length > 0 && html`<${Table} label="Problems" rows=${wrong} id=${row => row.id} called=${row => row.name}
@@ -78,8 +98,10 @@ export function Start() {
           { name: 'Reason', cell: row => html`<span class="text">${row.why}</span>` },
         ]} />`}
       <${Stopped} tasks=${alike(data.failed)} />
-      <h2>Services</h2>
-      <${ServiceTable} services=${data.services} clusters=${data.clusters} />`;
+      ${data.services.length > 0 ? html`<h2>Services</h2><${ServiceTable} services=${data.services} clusters=${data.clusters} />`
+        : first ? html`<${FirstSteps} key=${first.clusterName} cluster=${first} groups=${data.groups} />
+          <p>To start with another cluster, open or create it under <a href=${to('clusters')}>Clusters</a>.</p>`
+        : html`<p>There is no cluster yet. Begin by creating one under <a href=${to('clusters')}>Clusters</a>.</p>`}`;
   }}<//>`;
 }
 
@@ -96,7 +118,7 @@ export const Stopped = ({ tasks, title = 'Tasks that failed in the last hour' })
   ].filter(Boolean)} />`;
 
 export const ServiceTable = ({ services, clusters = [] }) => html`<${Table} label="Services" rows=${services} id=${row => row.serviceArn}
-  empty=${html`No services. Create one with <code>berth service create</code>.`} columns=${[
+  empty=${html`No services. The <a href="#/">start page</a> has the first steps.`} columns=${[
     { name: 'Service', by: row => row.serviceName,
       cell: row => html`<a href=${to('service', clusterOf(row.serviceArn), row.serviceName)}>${row.serviceName}</a>` },
     clusters.length > 1 && { name: 'Cluster', by: row => row.clusterArn, cell: row => clusterOf(row.serviceArn) },

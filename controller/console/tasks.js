@@ -6,6 +6,7 @@ import { clusters, exitCodes, isFailure, load, serviceOf, tasks, whyStopped } fr
 import { StopTask } from './actions.js';
 import { Explain } from './explain.js';
 import { LastLines, Log } from './logs.js';
+import { RunTask } from './run.js';
 import { Stopped } from './start.js';
 import { Age, Commands, Loaded, Meter, OFTEN_MS, Status, amount, berth, brief, clusterOf, duration, short, to, useData } from './ui.js';
 import { Table } from './table.js';
@@ -31,7 +32,7 @@ async function everything() {
 
 export function Tasks() {
   const found = useData(everything, [], isTask, OFTEN_MS);
-  return html`<h1>Tasks</h1><${Loaded} from=${found}>${({ running, failed }) => html`
+  return html`<div class="head"><h1>Tasks</h1><span class="buttons"><${RunTask} /></span></div><${Loaded} from=${found}>${({ running, failed }) => html`
     <${Table} label="Running tasks" rows=${running} id=${row => row.taskId} empty="No running tasks." columns=${[
       { name: 'Task', cell: row => html`<a href=${to('task', row.cluster, row.taskId)}>${brief(row.taskId)}</a>` },
       { name: 'Service', by: row => row.service || '', cell: row => row.service

@@ -25,7 +25,7 @@ export const OFTEN_MS = 10000;
  * What `load` gives, and again whenever something changes that `concerns` says matters, or after a `period`. What was there stays
  * until the new is there, and a page that is hard to load is loaded less often.
  */
-export function useData(load, depends, concerns = _change => true, period_ms = 0) {
+export function useData(load, depends, concerns = change => Boolean(change), period_ms = 0) {
   const [state, setState] = useState({});
   const reload = useRef(() => {});
   useEffect(() => {
@@ -74,15 +74,17 @@ export function Careful({ children }) {
 }
 
 const DENIED = 'AccessDeniedException';
-export const Fault = ({ fault }) => html`<p class="fault" role="alert"><b>${fault.name}</b> ${fault.message}
+export const Fault = ({ fault }) => html`<p class="fault lines" role="alert">${fault.name !== 'Error' && html`<b>${fault.name}</b>`} ${fault.message}
   ${fault.name === DENIED && html`<br />Your policies do not allow this. An administrator can change them.`}</p>`;
 
-/** Why the user may not make a request, `[operation, body]`. The API has the last word, so an unknown result allows it. */
+/** Why the user may make none of the requests in `[operation, ...bodies]`. The API has the last word, so an unknown result allows it. */
 export function useDenial(needs) {
   const [denial, setDenial] = useState(null);
   useEffect(() => {
     let isOver = false;
-    if (needs) denials(needs[0], [needs[1] || {}]).then(([found]) => isOver || setDenial(found), () => {});
+    const [operation, ...bodies] = needs || [];
+    if (!operation) setDenial(null);
+    else denials(operation, bodies.length ? bodies : [{}]).then(found => isOver || setDenial(found.every(Boolean) ? found[0] : null), () => {});
     return () => { isOver = true; };
   }, [JSON.stringify(needs)]);
   return denial;
@@ -99,6 +101,7 @@ function useClock(period_ms) {
   }, [period_ms]);
 }
 
+/** @type {[number, string][]} */
 const UNITS = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']];
 export function duration(seconds) {
   const [unit, name] = UNITS.find(([unit]) => seconds >= unit) || [1, 's'];
@@ -122,13 +125,13 @@ export function Life() {
     <span aria-hidden="true">${sign} ${text}</span></span>`;
 }
 
-const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|steady|connected|healthy|leader|follower)$/;
-const BAD = /FAIL|UNHEALTHY|ALARM|IMPAIRED|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT/i;
+const GOOD = /^(RUNNING|ACTIVE|IN_SERVICE|COMPLETED|SUCCESSFUL|SUCCEEDED|HEALTHY|OK|ENABLED|(CREATE|UPDATE|IMPORT)_COMPLETE|steady|connected|healthy|leader|follower)$/;
+const BAD = /FAIL|ROLLBACK|UNHEALTHY|ALARM|IMPAIRED|lost|degraded|no capacity|unreachable|disconnected|TIMED_OUT|NO_CAPACITY|DENIED|MISSED/i;
 /** A state, by its word, a sign and a colour. */
 export function Status({ of, title }) {
   if (!of) return null;
   const [kind, sign] = GOOD.test(of) ? ['good', '●'] : BAD.test(of) ? ['bad', '▲'] : ['busy', '◐'];
-  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED)$/.test(of);
+  const isOver = /^(STOPPED|INACTIVE|DEPROVISIONING|CANCELLED|DISABLED|DELETE_COMPLETE|DELETE_SKIPPED|DELETED|OVERLAP|REPLACED|OBSOLETE)$/.test(of);
   return html`<span class=${`status ${isOver ? 'over' : kind}`} title=${title}>
     <i aria-hidden="true">${isOver ? '○' : sign}</i> ${of.replaceAll('_', ' ').toLowerCase()}</span>`;
 }
@@ -149,13 +152,27 @@ export function amount(value, unit) {
   return value >= 1024 ? `${(value / 1024).toFixed(1)} GiB` : `${Math.round(value)} MiB`;
 }
 
+/** Names and values in a row. Empty values are left out. */
+export const Facts = ({ of }) => html`<dl class="facts">${Object.entries(of).filter(([, value]) => value).map(([name, value]) => html`
+  <div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+
+/** A link if it is an HTTP URL, and otherwise text. */
+export const Address = ({ of }) => /^https?:\/\/\S+$/.test(of) ? html`<a class="address" href=${of} target="_blank" rel="noreferrer">${of}</a>`
+  : html`<span class="address">${of}</span>`;
+
+/** The tabs of a page. `href` gives the address of a tab. */
+export const Tabs = ({ label, tabs, current, href }) => html`<nav class="tabs" aria-label=${label}>${Object.entries(tabs).map(([path, title]) => html`
+  <a href=${href(path)} aria-current=${current === path ? 'page' : undefined}>${title}</a>`)}</nav>`;
+
 /** Commands that do the same. */
 export function Commands({ commands }) {
   const [copied, setCopied] = useState();
-  const copy = command => navigator.clipboard?.writeText(command).then(() => setCopied(command));
+  // Without HTTPS there is no clipboard, so the command is selected instead.
+  const copy = (command, button) => navigator.clipboard ? navigator.clipboard.writeText(command).then(() => setCopied(command))
+    : getSelection().selectAllChildren(button.previousElementSibling);
   return html`<div class="commands">${commands.filter(Boolean).map(command => html`<div>
     <code>${command}</code>
-    <button type="button" class="plain" onClick=${() => copy(command)} aria-label=${`Copy: ${command}`}>
+    <button type="button" class="plain" onClick=${event => copy(command, event.currentTarget)} aria-label=${`Copy: ${command}`}>
       ${copied === command ? 'copied' : 'copy'}</button></div>`)}</div>`;
 }
 
@@ -167,7 +184,7 @@ export const berth = (cluster, ...words) => ['berth', '-C', cluster, ...words].m
 
 /** `aws SERVICE OPERATION` with the members of a request as its options. */
 export function aws(service, operation, request) {
-  const dashed = name => name.replace(/[A-Z]/g, letter => `-${letter.toLowerCase()}`);
+  const dashed = name => name.replace(/(?<=.)[A-Z]/g, '-$&').toLowerCase();
   const value = given => quoted(typeof given === 'object' ? JSON.stringify(given) : String(given));
   const option = ([name, given]) => {
     if (typeof given === 'boolean') return given ? `--${dashed(name)}` : `--no-${dashed(name)}`;
@@ -177,51 +194,63 @@ export function aws(service, operation, request) {
     return `--${dashed(name)} ${value(given)}`;
   };
   const options = Object.entries(request).filter(([, given]) => given !== undefined).map(option);
-  return [`aws ${service} ${dashed(operation).replace(/^-/, '')}`, ...options].join(' ');
+  return [`aws ${service} ${dashed(operation)}`, ...options].join(' ');
 }
 
 // --- actions ---
 
-/**
- * A button, and the dialog in which it is done `to` something: what `children` asks for, the commands that do the same, and the
- * API's answer if it refuses. It is disabled if the user may not make the request in `needs`.
- */
-export function Action({ name, to, act, commands, children, done, danger, needs }) {
+/** A link that looks like a button, disabled if the user may not make the request in `needs`. */
+export function LinkButton({ href, needs, children }) {
   const denial = useDenial(needs);
+  return denial ? html`<button type="button" disabled title=${denial}>${children}</button>` : html`<a class="button" href=${href}>${children}</a>`;
+}
+
+/**
+ * A button, and the dialog in which it is done `to` something: the fields in `children`, the equivalent commands, and the API's error.
+ * The button has the text `label` if that differs from `name`. It is disabled if the user may not make the request in `needs`, or for the
+ * reason in `unavailable`. With `result`, the dialog stays open and shows what that makes of the response.
+ */
+export function Action({ name, to, label, title = `${name} ${to}`, act, commands, children, done, closed, result, danger, needs, unavailable }) {
+  const denial = useDenial(needs) || unavailable;
   const [isOpen, setOpen] = useState(false);
   const [state, setState] = useState({});
   const dialog = useRef();
-  const title = `${name} ${to}`;
   useLayoutEffect(() => {
     if (isOpen && !dialog.current.open) dialog.current.showModal();
   }, [isOpen]);
+  useLayoutEffect(() => {
+    if (state.response) dialog.current?.querySelector('.buttons button').focus();
+  }, [state.response]);
   const close = () => {
     dialog.current?.close();
     setOpen(false);
     setState({});
+    closed?.();
   };
   const submit = async event => {
     event.preventDefault();
     setState({ isBusy: true });
     try {
-      const answer = await act();
-      close();
-      done?.(answer);
+      const response = await act();
+      if (result) setState({ response });
+      else close();
+      done?.(response);
     } catch (fault) {
       setState({ fault });
     }
   };
-  return html`<button type="button" aria-label=${title} disabled=${Boolean(denial)} title=${denial || undefined}
-    onClick=${() => setOpen(true)}>${name}</button>
+  return html`<button type="button" aria-label=${label && label !== name ? undefined : title} disabled=${Boolean(denial)} title=${denial || undefined}
+    onClick=${() => setOpen(true)}>${label || name}</button>
     ${isOpen && html`<dialog ref=${dialog} onClose=${close} aria-label=${title}>
       <form onSubmit=${submit}>
         <h2>${title}</h2>
-        ${children}
-        ${state.fault && html`<${Fault} fault=${state.fault} />`}
-        <div class="buttons">
-          <button class=${danger ? 'danger' : 'primary'} disabled=${state.isBusy}>${name}</button>
-          <button type="button" onClick=${close}>Cancel</button>
-        </div>
-        <details open><summary>Equivalent commands</summary><${Commands} commands=${commands} /></details>
+        ${state.response ? html`${result(state.response)}<div class="buttons"><button type="button" onClick=${close}>Close</button></div>` : html`
+          ${children}
+          ${state.fault && html`<${Fault} fault=${state.fault} />`}
+          <div class="buttons">
+            <button class=${danger ? 'danger' : 'primary'} disabled=${state.isBusy}>${name}</button>
+            <button type="button" onClick=${close}>Cancel</button>
+          </div>
+          <details open><summary>Equivalent commands</summary><${Commands} commands=${commands} /></details>`}
       </form></dialog>`}`;
 }

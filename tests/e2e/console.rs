@@ -1,14 +1,19 @@
-//! The console in a browser: what people ask of a cluster, by keyboard alone, while a controller goes.
+//! The console in a browser: diagnosis by keyboard while a controller fails, the first deployment, stacks and schedules.
 
 use std::process::Stdio;
 
 use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_browser, require_shell_image};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 
+use crate::SOON;
+
 const QUESTIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/questions.py");
+const DEPLOYMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/deployment.py");
+const STACKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/console/stacks.py");
 
 /// Says what a page must not take for its own, as often as somebody may look.
 const SAYS_SCRIPT: &str =
@@ -68,5 +73,41 @@ async fn ten_questions_are_answered_by_keyboard_while_a_controller_goes() {
     fleet.kill(Member::Controller(0));
     told.write_all(b"killed\n").await.expect("it listens");
     assert_eq!(said.next_line().await.expect("text").as_deref(), Some("all well"));
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_deployment_leads_from_no_cluster_to_a_response_and_a_shell() {
+    if !require_shell_image() {
+        return;
+    }
+    let Some(axe) = require_browser() else { return };
+    let mut fleet = Fleet::builder().controllers(1).agents(0).spare_agents(1).start().await;
+    until("tokens can be created", SOON, async || fleet.join_token(&[]).await).await;
+    let port = berth_tests::harness::port::reserve().expect("a port");
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("a link");
+    let mut browser = Command::new("python3");
+    browser.arg(DEPLOYMENT).arg(link.trim()).arg(axe).arg(port.to_string());
+    let mut browser = browser.stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("python3");
+    let mut lines = BufReader::new(browser.stdout.take().expect("it is piped")).lines();
+
+    let shown = lines.next_line().await.expect("text").expect("see above for what is wrong");
+    let command: Vec<String> = shown.split_whitespace().skip(1).map(str::to_owned).collect();
+    fleet.join_host(&command, "a", &["--start", "none"]).await.expect("the command works");
+    fleet.start_joined_agent("a", "edge").await.expect("an agent");
+    let _proxy = fleet.start_joined_proxy("a", None).await.expect("a proxy");
+    let last = lines.next_line().await.expect("text");
+    assert_eq!(last.as_deref(), Some("all well"), "see above for what is wrong");
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stack_is_created_updated_and_deleted_and_a_schedule_runs() {
+    let Some(axe) = require_browser() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
+    let link = fleet.berth(&["console", "--no-browser"]).await.expect("a link");
+    let status =
+        Command::new("python3").arg(STACKS).arg(link.trim()).arg(axe).kill_on_drop(true).status().await;
+    assert!(status.expect("python3").success(), "see above for what is wrong");
     fleet.finish().await;
 }

@@ -29,37 +29,66 @@ macro_rules! files {
 
 const FILES: &[(&str, &[u8])] = &files![
     "actions.js",
+    "alarms.js",
     "api.js",
     "archive.js",
     "audit.js",
+    "balancers.js",
     "capacity.js",
+    "changes.js",
+    "chart.js",
     "cluster.js",
+    "clusters.js",
     "definitions.js",
     "explain.js",
+    "forms.js",
     "groups.js",
     "hooks.js",
+    "hosts.js",
     "htm.js",
     "icon.svg",
     "images.js",
     "instances.js",
+    "launch.js",
+    "libraries.js",
     "lines.js",
     "logs.js",
     "main.js",
     "metrics.js",
+    "network.js",
     "others.js",
     "preact.js",
-    "screen.js",
+    "provision.js",
+    "register.js",
+    "routes.js",
+    "rules.js",
+    "run.js",
+    "scaling.js",
+    "schedules.js",
     "search.js",
+    "series.js",
     "services.js",
+    "stacks.js",
     "start.js",
+    "steps.js",
     "style.css",
     "table.js",
     "tasks.js",
     "terminal.js",
     "ui.js",
-    "view.js"
+    "undo.js",
+    "uplot.css",
+    "uplot.js",
+    "values.js",
+    "view.js",
+    "xterm-fit.js",
+    "xterm.css",
+    "xterm.js"
 ];
 const PAGE: &str = include_str!("../../console/index.html");
+
+/// Files with these prefixes are loaded by the pages that need them (`libraries.js`).
+const ON_DEMAND: [&str; 2] = ["uplot", "xterm"];
 
 /// Where the page has the addresses of its parts.
 const ROOT: &str = "{assets}";
@@ -126,7 +155,7 @@ impl Assets {
         let hash = hash.finish();
         let version: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
         let root = format!("assets/{version}");
-        let modules = FILES.iter().filter(|(name, _)| name.ends_with(".js"));
+        let modules = FILES.iter().filter(|(name, _)| name.ends_with(".js") && !is_on_demand(name));
         let modules =
             modules.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"{root}/{name}\">\n"));
         let page = PAGE.replace(MODULES, &modules.collect::<String>()).replace(ROOT, &root);
@@ -146,6 +175,10 @@ impl Assets {
     fn policy(&self) -> [(HeaderName, HeaderValue); 1] {
         [(header::CONTENT_SECURITY_POLICY, self.policy.clone())]
     }
+}
+
+fn is_on_demand(name: &str) -> bool {
+    ON_DEMAND.iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn kind(name: &str) -> &'static str {
@@ -190,15 +223,19 @@ mod tests {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         let names =
             std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
-        let not_served = ["boot.js", "index.html", "LICENSE-preact", "LICENSE-htm"];
-        let names: BTreeSet<String> = names.filter(|name| !not_served.contains(&name.as_str())).collect();
+        let is_served = |name: &String| {
+            !["boot.js", "index.html"].contains(&name.as_str()) && !name.starts_with("LICENSE-")
+        };
+        let names: BTreeSet<String> = names.filter(is_served).collect();
         assert_eq!(names, FILES.iter().map(|(name, _)| (*name).to_owned()).collect());
     }
 
     #[test]
     fn it_stays_small_and_asks_nobody_else() {
-        let size: usize = ASSETS.files.values().chain([&ASSETS.page]).map(|file| file.compressed.len()).sum();
+        let first = ASSETS.files.iter().filter(|(name, _)| !is_on_demand(name)).map(|(_, file)| file);
+        let size: usize = first.chain([&ASSETS.page]).map(|file| file.compressed.len()).sum();
         assert!(size <= 150 << 10, "{size} bytes");
+        assert!(!ASSETS.policy.to_str().unwrap().contains("unsafe"));
         assert!(!PAGE.contains("<style") && !PAGE.contains("style=") && !PAGE.contains("//"), "{PAGE}");
         let known =
             PAGE.matches(" src=\"{assets}/").count() + PAGE.matches("<script>{boot}</script>").count();

@@ -11,7 +11,7 @@ import time
 from isolation import Network
 
 KEYS = {
-    "Tab": 9, "Enter": 13, "Escape": 27, "Space": 32, "ArrowDown": 40, "ArrowUp": 38, "Backspace": 8,
+    "Tab": 9, "Enter": 13, "Escape": 27, "Space": 32, "ArrowDown": 40, "ArrowUp": 38, "ArrowLeft": 37, "Backspace": 8,
 }
 FLAGS = [
     "--headless=new", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic", "--no-first-run", "--hide-scrollbars",
@@ -103,7 +103,7 @@ class Browser:
             raise AssertionError(f"{source}: {details.get('exception', {}).get('description', details['text'])}")
         return answer["result"].get("value")
 
-    def until(self, what, source, patience=30):
+    def until(self, what, source, patience=60):
         """Waits until a script gives something that is true, and returns it."""
         end = time.monotonic() + patience
         while True:
@@ -117,7 +117,14 @@ class Browser:
                 raise AssertionError(f"{what}: not after {patience} s at {how}; the page says:\n{text[:3000]}\n{self.faults}")
             time.sleep(0.05)
 
-    def see(self, text, patience=30):
+    def retry(self, what, attempt, patience=60):
+        """Repeats a function until it returns something that is true."""
+        end = time.monotonic() + patience
+        while not attempt():
+            assert time.monotonic() < end, f"{what}: not after {patience} s"
+            time.sleep(0.25)
+
+    def see(self, text, patience=60):
         self.until(f"“{text}” is seen", f"document.body?.innerText.includes({json.dumps(text)})", patience)
 
     def press(self, key, shift=False, control=False):

@@ -26,7 +26,7 @@ with Person(sys.argv[2]) as person:
 
     person.go("Capacity")
     person.see("Drivers")
-    person.go("Create a group")
+    person.go("Create group")
     person.type("extra")
     person.press("Tab")
     person.press("ArrowUp")

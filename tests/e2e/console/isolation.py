@@ -33,7 +33,8 @@ class Network:
         """Makes the server of a URL reachable inside the namespace."""
         if self.isolated:
             parts = urllib.parse.urlsplit(url)
-            address = (parts.hostname, parts.port)
+            # Browsers resolve names under .localhost themselves.
+            address = ("127.0.0.1" if parts.hostname.endswith(".localhost") else parts.hostname, parts.port)
             spawn(accept, self.run(socket.create_server, address), address)
 
 

@@ -74,12 +74,39 @@ class Person(Browser):
         self.tab_to(label)
         self.press("Enter")
 
+    def control(self, label):
+        """The script for the field with this label, in the open dialog if there is one."""
+        return (f"[...(document.querySelector('dialog') ?? document).querySelectorAll('label')]"
+                f".findLast(one => (one.querySelector('span') ?? one).textContent.trim() === {json.dumps(label)})?.control")
+
+    def fill(self, label, text):
+        self.until(f"the field “{label}”", f"(field => (field?.focus(), field?.select(), !!field))({self.control(label)})")
+        self.press("Backspace")
+        self.call("Input.insertText", text=text)
+
+    def choose(self, label, text):
+        option = f"[...field?.options ?? []].find(one => one.text.includes({json.dumps(text)}))"
+        pick = "(option.selected = true, field.dispatchEvent(new Event('change')))"
+        self.until(f"“{text}” in “{label}”", f"(field => (option => option && {pick})({option}))({self.control(label)})")
+
+    def tick(self, label):
+        self.until(f"the box “{label}”", f"(field => (field?.focus(), !!field))({self.control(label)})")
+        self.press("Space")
+
+    def click(self, label):
+        """Presses a button or a link, once it is there and enabled."""
+        found = ("[...(document.querySelector('dialog') ?? document).querySelectorAll('a, button:enabled')]"
+                 f".findLast(one => (one.ariaLabel ?? one.textContent.trim()) === {json.dumps(label)})")
+        self.until(f"the button “{label}”", f"(button => (button?.focus(), button?.click(), !!button))({found})")
+
     def start(self):
         """To the first page, from wherever this is."""
         self.go("Berth")
         self.see("problems need attention")
 
     def check(self, page):
+        # Otherwise the result depends on what has scrolled under the header.
+        self.script("scrollTo(0, 0)")
         self.script(self.axe + "; 0")
         violations = self.script(AXE)
         assert not violations, f"{page}: {violations}"
@@ -135,7 +162,7 @@ def ask(person):
     # 10: A shell.
     person.until("the new tasks", "document.querySelectorAll('[aria-label^=\"Shell in \"]').length === 3")
     person.go(person.script("document.querySelector('[aria-label^=\"Shell in \"]').ariaLabel"))
-    person.until("a prompt", "document.querySelector('.terminal pre')?.textContent.includes('#')")
+    person.until("a prompt", "document.querySelector('.xterm-rows')?.textContent.includes('#')")
     person.type("echo $((6 * 7)) answers\n")
     person.see("42 answers")
     person.check("a terminal")

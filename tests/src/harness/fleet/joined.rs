@@ -50,6 +50,23 @@ impl Fleet {
         Ok(())
     }
 
+    /// Starts the first spare agent, in a fleet without others, as the host `name` that has joined `cluster`.
+    ///
+    /// # Errors
+    /// When it does not register.
+    pub async fn start_joined_agent(&mut self, name: &str, cluster: &str) -> Result<()> {
+        let identity = self.scratch(name).join("agent.json").display().to_string();
+        self.daemon_mut(Member::Agent(0)).set_flag("--identity", &identity);
+        self.start_with(Member::Agent(0), &["--cluster", cluster]).await;
+        let instance = crate::harness::wait::try_until(std::time::Duration::from_secs(60), async || {
+            let listed = self.berth(&["instance", "list", "--cluster", cluster, "--output", "name"]).await?;
+            listed.split_whitespace().next().map(str::to_owned).ok_or_else(|| anyhow::anyhow!("no instance"))
+        })
+        .await?;
+        self.slot.remember_instances(&[instance])?;
+        Ok(())
+    }
+
     /// Starts the proxy of a host that has joined, beside an agent or on this machine.
     ///
     /// # Errors
