@@ -1,4 +1,4 @@
-//! EC2: task addresses, subnets, security groups and launch templates.
+//! EC2: VPCs, task addresses, security groups and launch templates.
 
 pub(crate) mod apply;
 pub mod image;
@@ -11,3 +11,5 @@ pub mod subnet;
 pub mod user_data;
 pub mod validate;
 pub mod view;
+pub mod vpc;
+pub mod zone;

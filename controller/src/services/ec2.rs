@@ -1,5 +1,10 @@
 //! The network of a region, as EC2 tells it: the handlers.
 
+use std::collections::BTreeSet;
+
+use berth_model::core::error::ApiError;
+use berth_model::ec2::view::vpc::Catalog;
+use berth_model::ec2::zone;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::networks_server::Networks;
 use tonic::Request;
@@ -8,23 +13,33 @@ use crate::api::handlers::{Answer, Handlers};
 
 mod catalog;
 pub(super) mod definition;
+mod endpoint;
+mod key_pair;
 mod launch_template;
 mod permissions;
 mod render;
+mod route;
 mod security_group;
 mod select;
 mod tag;
+mod vpc;
 
-use select::{Asked, select};
+use select::vpc::with_zone_names;
+use select::{Asked, page, select};
+use vpc::named;
 
 impl Networks for Handlers {
     async fn describe_availability_zones(
         &self,
         request: Request<pb::DescribeAvailabilityZonesRequest>,
     ) -> Answer<pb::DescribeAvailabilityZonesResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = Asked { ids: &request.zone_names, filters: &request.filters, ..Asked::default() };
-            let (availability_zones, _) = select(render::zones(view, &self.drivers()), &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let filters = with_zone_names(&request.filters, &catalog.zones);
+            let all = letters(request, catalog)?
+                .into_iter()
+                .map(|letter| render::vpc::zone(letter, catalog))
+                .collect();
+            let (availability_zones, _) = select(all, &Asked { filters: &filters, ..Asked::default() })?;
             Ok(pb::DescribeAvailabilityZonesResponse { availability_zones })
         });
         answer.await
@@ -34,15 +49,10 @@ impl Networks for Handlers {
         &self,
         request: Request<pb::DescribeVpcsRequest>,
     ) -> Answer<pb::DescribeVpcsResponse> {
-        let range = self.shared().parts.addressing.range;
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
-                ids: &request.vpc_ids,
-                filters: &request.filters,
-                max_results: request.max_results,
-                next_token: request.next_token.as_deref(),
-            };
-            let (vpcs, next_token) = select(vec![render::vpc(view, range)], &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let all = named(&request.vpc_ids, catalog)?;
+            let all = all.iter().map(|vpc| render::vpc::vpc(vpc, catalog.view, self.task_range())).collect();
+            let (vpcs, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeVpcsResponse { vpcs, next_token })
         });
         answer.await
@@ -52,15 +62,10 @@ impl Networks for Handlers {
         &self,
         request: Request<pb::DescribeSubnetsRequest>,
     ) -> Answer<pb::DescribeSubnetsResponse> {
-        let range = self.shared().parts.addressing.range;
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
-                ids: &request.subnet_ids,
-                filters: &request.filters,
-                max_results: request.max_results,
-                next_token: request.next_token.as_deref(),
-            };
-            let (subnets, next_token) = select(render::subnets(view, &self.drivers(), range), &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let filters = with_zone_names(&request.filters, &catalog.zones);
+            let all = render::vpc::subnets(&named(&request.subnet_ids, catalog)?, catalog, self.task_range());
+            let (subnets, next_token) = select(all, &Asked { filters: &filters, ..page!(request) })?;
             Ok(pb::DescribeSubnetsResponse { subnets, next_token })
         });
         answer.await
@@ -77,7 +82,7 @@ impl Networks for Handlers {
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
-            let groups = select::named(render::security_groups(view), &request.group_names)?;
+            let groups = select::named(render::group::all(view), &request.group_names)?;
             let (security_groups, next_token) = select(groups, &asked)?;
             Ok(pb::DescribeSecurityGroupsResponse { security_groups, next_token })
         });
@@ -88,14 +93,10 @@ impl Networks for Handlers {
         &self,
         request: Request<pb::DescribeNetworkInterfacesRequest>,
     ) -> Answer<pb::DescribeNetworkInterfacesResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
-                ids: &request.network_interface_ids,
-                filters: &request.filters,
-                max_results: request.max_results,
-                next_token: request.next_token.as_deref(),
-            };
-            let (network_interfaces, next_token) = select(render::network_interfaces(view), &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let filters = with_zone_names(&request.filters, &catalog.zones);
+            let asked = Asked { filters: &filters, ..page!(request, &request.network_interface_ids) };
+            let (network_interfaces, next_token) = select(render::network_interfaces(catalog), &asked)?;
             Ok(pb::DescribeNetworkInterfacesResponse { network_interfaces, next_token })
         });
         answer.await
@@ -105,15 +106,10 @@ impl Networks for Handlers {
         &self,
         request: Request<pb::DescribeRouteTablesRequest>,
     ) -> Answer<pb::DescribeRouteTablesResponse> {
-        let range = self.shared().parts.addressing.range;
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
-                ids: &request.route_table_ids,
-                filters: &request.filters,
-                max_results: request.max_results,
-                next_token: request.next_token.as_deref(),
-            };
-            let (route_tables, next_token) = select(vec![render::route_table(view, range)], &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let all =
+                render::route::tables(&named(&request.route_table_ids, catalog)?, catalog, self.task_range());
+            let (route_tables, next_token) = select(all, &page!(request))?;
             Ok(pb::DescribeRouteTablesResponse { route_tables, next_token })
         });
         answer.await
@@ -137,16 +133,30 @@ impl Networks for Handlers {
         &self,
         request: Request<pb::DescribeInstancesRequest>,
     ) -> Answer<pb::DescribeInstancesResponse> {
-        let answer = self.read(request, |request, view| {
-            let asked = Asked {
-                ids: &request.instance_ids,
-                filters: &request.filters,
-                max_results: request.max_results,
-                next_token: request.next_token.as_deref(),
-            };
-            let (reservations, next_token) = select(render::reservations(view), &asked)?;
+        let answer = self.read_vpc(request, |request, catalog| {
+            let filters = with_zone_names(&request.filters, &catalog.zones);
+            let asked = Asked { filters: &filters, ..page!(request, &request.instance_ids) };
+            let (reservations, next_token) = select(render::reservations(catalog), &asked)?;
             Ok(pb::DescribeInstancesResponse { reservations, next_token })
         });
         answer.await
+    }
+}
+
+/// The letters of the zones that a request names, or else of those that are listed.
+fn letters(
+    request: &pb::DescribeAvailabilityZonesRequest,
+    catalog: &Catalog<'_>,
+) -> Result<BTreeSet<char>, ApiError> {
+    let region = &catalog.view.scope().region;
+    let by_name = request.zone_names.iter().map(|name| catalog.zones.letter_of(name).ok_or(name));
+    let by_id =
+        request.zone_ids.iter().map(|id| ('a'..='z').find(|it| zone::id(*it, region) == *id).ok_or(id));
+    match by_name.chain(by_id).collect::<Result<BTreeSet<char>, _>>() {
+        Ok(letters) if letters.is_empty() => Ok(catalog.zones.listed()),
+        Ok(letters) => Ok(letters),
+        Err(missing) => {
+            Err(ApiError::invalid(format!("The availability zone '{missing:.128}' does not exist")))
+        }
     }
 }

@@ -67,6 +67,12 @@ pub(crate) struct Change {
     /// A port, or a range such as 8000-8010 [default: all]
     #[arg(long, value_name = "PORT", value_parser = ports)]
     port: Option<(u32, u32)>,
+    /// ICMP type, such as 8 for ping [default: all]
+    #[arg(long, value_name = "NUMBER")]
+    icmp_type: Option<u8>,
+    /// ICMP code [default: all]
+    #[arg(long, value_name = "NUMBER", requires = "icmp_type")]
+    icmp_code: Option<u8>,
     /// Source or destination: a CIDR block such as 10.0.0.0/8, or a security group
     #[arg(long, alias = "to", default_value = "0.0.0.0/0", value_name = "CIDR|GROUP")]
     from: String,
@@ -130,8 +136,18 @@ impl Change {
         let (cidr, group_id) =
             if self.from.contains('/') { (self.from, String::new()) } else { (String::new(), self.from) };
         let protocol = if self.protocol == "all" { "-1".to_owned() } else { self.protocol };
-        let rule =
-            SecurityGroupRule { protocol, from_port, to_port, cidr, group_id, description: self.description };
+        let (icmp_type, icmp_code) = (self.icmp_type.map(u32::from), self.icmp_code.map(u32::from));
+        let description = self.description;
+        let rule = SecurityGroupRule {
+            protocol,
+            from_port,
+            to_port,
+            cidr,
+            group_id,
+            description,
+            icmp_type,
+            icmp_code,
+        };
         (self.group, self.ingress, vec![rule])
     }
 }

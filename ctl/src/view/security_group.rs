@@ -52,6 +52,11 @@ fn protocol(rule: &SecurityGroupRule) -> &str {
 }
 
 fn ports(rule: &SecurityGroupRule) -> String {
+    if let Some(kind) = rule.icmp_type {
+        return rule
+            .icmp_code
+            .map_or_else(|| format!("type {kind}"), |code| format!("type {kind}, code {code}"));
+    }
     match (rule.from_port, rule.to_port) {
         (0, 0) => "all".to_owned(),
         (from, to) if from == to => from.to_string(),

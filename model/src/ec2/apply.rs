@@ -8,12 +8,20 @@ use crate::command::{Rejection, Reply};
 use crate::ec2::security_group::SecurityGroup;
 
 pub(crate) mod launch_template;
+pub(crate) mod vpc;
 
 /// Void unless its generation is the next.
 pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
     let current = context.state.security_groups.get(&group.id).map_or(0, |known| known.generation);
     if group.generation != current + 1 {
         return Err(Rejection::Stale { seen: group.generation.saturating_sub(1), current });
+    }
+    if let Some(vpc) = group.vpc_id.as_deref().filter(|_| current == 0) {
+        let state = &context.state;
+        // A concurrent request deleted the VPC or took the name.
+        if state.vpcs.resource(vpc).is_none() || state.group_named(Some(vpc), &group.name).is_some() {
+            return Err(Rejection::Stale { seen: 0, current: 1 });
+        }
     }
     context.state.security_groups.insert(group.id.clone(), Arc::new(group.clone()));
     context.changed(Change::SecurityGroup(group.id.clone()));

@@ -15,12 +15,15 @@ use serde::{Deserialize, Serialize};
 use super::network::Block;
 use crate::core::id::Generation;
 
+/// The name of the group that every VPC has.
+pub const DEFAULT_GROUP: &str = "default";
+
 /// A named set of rules.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecurityGroup {
     /// `sg-` and hexadecimal digits.
     pub id: String,
-    /// Unique in its region.
+    /// Unique in its VPC.
     pub name: String,
     /// For people.
     pub description: String,
@@ -33,6 +36,9 @@ pub struct SecurityGroup {
     /// What people mark it with.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
+    /// Its VPC, unless that is the default VPC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vpc_id: Option<String>,
 }
 
 /// What is let through.
@@ -46,6 +52,33 @@ pub struct Rule {
     pub peer: Peer,
     /// For people.
     pub description: String,
+    /// Which ICMP messages; `None` is all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub icmp: Option<Icmp>,
+    /// Its id, if that does not follow from its content: see [`SecurityGroup::rule_id`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// By key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
+}
+
+/// ICMP messages of one type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Icmp {
+    /// The type.
+    pub kind: u8,
+    /// `None` is every code.
+    pub code: Option<u8>,
+}
+
+/// In which direction a rule allows traffic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// To the tasks of the group.
+    Ingress,
+    /// From them.
+    Egress,
 }
 
 /// Which packets a rule is about.
@@ -70,6 +103,8 @@ pub enum Peer {
     Group(String),
     /// Whoever has one of these addresses of IPv6. It is kept and told: tasks have none, and talk to none.
     Ipv6(Ipv6Block),
+    /// The prefix list of a gateway endpoint, by its id. It has no addresses.
+    PrefixList(String),
 }
 
 /// Neighbouring addresses of IPv6, written `2001:db8::/32`.
@@ -82,6 +117,69 @@ pub struct Ipv6Block {
 // === impl SecurityGroup ===
 
 impl SecurityGroup {
+    /// The default group of the default VPC before it is first changed. It restricts nothing.
+    pub fn unchanged_default() -> Self {
+        Self {
+            id: super::subnet::id("sg", DEFAULT_GROUP),
+            name: DEFAULT_GROUP.to_owned(),
+            description: "default VPC security group".to_owned(),
+            ingress: vec![Rule::everything()],
+            egress: vec![Rule::everything()],
+            ..Self::default()
+        }
+    }
+
+    /// Whether it needs the feature level of VPCs.
+    pub fn needs_vpcs(&self) -> bool {
+        let is_new = |rule: &Rule| {
+            rule.icmp.is_some()
+                || rule.id.is_some()
+                || !rule.tags.is_empty()
+                || matches!(rule.peer, Peer::PrefixList(_))
+        };
+        self.vpc_id.is_some()
+            || self.id == super::subnet::id("sg", DEFAULT_GROUP)
+            || self.ingress.iter().chain(&self.egress).any(is_new)
+    }
+
+    /// Every rule with its direction.
+    pub fn rules(&self) -> impl Iterator<Item = (Direction, &Rule)> {
+        let ingress = self.ingress.iter().map(|rule| (Direction::Ingress, rule));
+        ingress.chain(self.egress.iter().map(|rule| (Direction::Egress, rule)))
+    }
+
+    /// The rules of one direction.
+    pub fn rules_mut(&mut self, direction: Direction) -> &mut Vec<Rule> {
+        match direction {
+            Direction::Ingress => &mut self.ingress,
+            Direction::Egress => &mut self.egress,
+        }
+    }
+
+    /// The id of a rule. Until the rule is modified, it is a hash of what the rule allows.
+    pub fn rule_id(&self, direction: Direction, rule: &Rule) -> String {
+        rule.id.clone().unwrap_or_else(|| {
+            let agent::SecurityGroupRule { protocol, from_port, to_port, cidr, group_id, .. } = render(rule);
+            // Clients have stored these ids, so the text must never change.
+            let mut text = format!(
+                "{} {direction:?} SecurityGroupRule {{ protocol: {protocol:?}, from_port: {from_port}, to_port: {to_port}, \
+                 cidr: {cidr:?}, group_id: {group_id:?}, description: \"\" }}",
+                self.id
+            );
+            text.extend(rule.icmp.map(|icmp| format!(" {} {:?}", icmp.kind, icmp.code)));
+            format!("sgr-{:.17}", format!("{:032x}", crate::core::arn::fnv128(text.as_bytes())))
+        })
+    }
+
+    /// The direction and the position of the rule with this id.
+    pub fn find_rule(&self, id: &str) -> Option<(Direction, usize)> {
+        [(Direction::Ingress, &self.ingress), (Direction::Egress, &self.egress)].into_iter().find_map(
+            |(direction, rules)| {
+                Some((direction, rules.iter().position(|rule| self.rule_id(direction, rule) == id)?))
+            },
+        )
+    }
+
     /// Whether it has something that the first releases did not know.
     pub fn is_new(&self) -> bool {
         let mut rules = self.ingress.iter().chain(&self.egress);
@@ -92,7 +190,7 @@ impl SecurityGroup {
     pub fn named_groups(&self) -> impl Iterator<Item = &str> {
         self.ingress.iter().chain(&self.egress).filter_map(|rule| match &rule.peer {
             Peer::Group(id) => Some(id.as_str()),
-            Peer::Addresses(_) | Peer::Ipv6(_) => None,
+            Peer::Addresses(_) | Peer::Ipv6(_) | Peer::PrefixList(_) => None,
         })
     }
 }
@@ -103,12 +201,31 @@ impl Rule {
     /// Lets everything through.
     pub fn everything() -> Self {
         let peer = Peer::Addresses(Block::around(core::net::Ipv4Addr::UNSPECIFIED, 0));
-        Self { protocol: Protocol::Any, ports: None, peer, description: String::new() }
+        Self::new(Protocol::Any, None, peer)
+    }
+
+    /// A rule without a description and tags.
+    pub fn new(protocol: Protocol, ports: Option<(u16, u16)>, peer: Peer) -> Self {
+        Self {
+            protocol,
+            ports,
+            peer,
+            description: String::new(),
+            icmp: None,
+            id: None,
+            tags: BTreeMap::new(),
+        }
+    }
+
+    /// Whether no task can be at its other end, so that agents need not know it.
+    pub fn is_inert(&self) -> bool {
+        matches!(self.peer, Peer::Ipv6(_) | Peer::PrefixList(_))
     }
 
     /// Whether it lets the same through.
     pub fn is_same(&self, other: &Self) -> bool {
-        (self.protocol, self.ports, &self.peer) == (other.protocol, other.ports, &other.peer)
+        (self.protocol, self.ports, self.icmp, &self.peer)
+            == (other.protocol, other.ports, other.icmp, &other.peer)
     }
 }
 
@@ -157,9 +274,12 @@ impl fmt::Display for Rule {
         if let Some((from, to)) = self.ports {
             write!(formatter, " {from}-{to}")?;
         }
+        if let Some(Icmp { kind, code }) = self.icmp {
+            write!(formatter, " {kind}/{}", code.map_or(-1, i32::from))?;
+        }
         match &self.peer {
             Peer::Addresses(block) => write!(formatter, " {block}"),
-            Peer::Group(id) => write!(formatter, " {id}"),
+            Peer::Group(id) | Peer::PrefixList(id) => write!(formatter, " {id}"),
             Peer::Ipv6(block) => write!(formatter, " {block}"),
         }
     }
@@ -170,7 +290,7 @@ pub fn render(rule: &Rule) -> agent::SecurityGroupRule {
     let (from, to) = rule.ports.unwrap_or_default();
     let (cidr, group_id) = match &rule.peer {
         Peer::Addresses(block) => (block.to_string(), String::new()),
-        Peer::Group(id) => (String::new(), id.clone()),
+        Peer::Group(id) | Peer::PrefixList(id) => (String::new(), id.clone()),
         Peer::Ipv6(block) => (block.to_string(), String::new()),
     };
     agent::SecurityGroupRule {
@@ -180,5 +300,7 @@ pub fn render(rule: &Rule) -> agent::SecurityGroupRule {
         cidr,
         group_id,
         description: rule.description.clone(),
+        icmp_type: rule.icmp.map(|icmp| icmp.kind.into()),
+        icmp_code: rule.icmp.and_then(|icmp| icmp.code).map(u32::from),
     }
 }

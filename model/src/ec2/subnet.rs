@@ -1,10 +1,43 @@
-//! Subnets, as EC2 has them: each availability zone is one. Its id says which, so that nothing has to be kept, and who names a
-//! subnet says in which zone tasks may run. An id that was made elsewhere says nothing.
+//! The ids of subnets, which tell without a lookup where a subnet comes from.
+//!
+//! The id of a zone's default subnet contains the zone's name. Created subnets have a prefix of their own. A spare subnet is
+//! the default subnet of a letter that names no zone yet, and counts as created. Any other id is from elsewhere.
 
 use std::fmt::Write as _;
 
 /// The ids made here begin with it, and hardly any of AWS's does; what follows are the bytes of a name.
 const MARK: &str = "be27be";
+
+/// Created subnets begin with it, and have 17 digits like AWS's.
+const CREATED: &str = "subnet-0be27be";
+const SPARE: &str = "subnet-0be27be00000000";
+
+/// The id of a created subnet, from a random number.
+pub fn created_id(number: u64) -> String {
+    // The highest bit separates it from spare subnets.
+    format!("{CREATED}{:010x}", number >> 24 | 1 << 39)
+}
+
+/// Whether the id is that of a created or a spare subnet, which need not exist.
+pub fn is_created(id: &str) -> bool {
+    id.starts_with(CREATED)
+}
+
+/// The id of a letter's spare subnet.
+pub fn spare_id(letter: char) -> String {
+    format!("{SPARE}{:02x}", u32::from(letter))
+}
+
+/// The letter of a spare subnet.
+pub fn spare_letter(id: &str) -> Option<char> {
+    let letter = char::from(u8::from_str_radix(id.strip_prefix(SPARE)?, 16).ok()?);
+    (letter.is_ascii_lowercase() && spare_id(letter) == id).then_some(letter)
+}
+
+/// Whether the id is that of one of the default VPC's own resources.
+pub fn is_default(id: &str) -> bool {
+    id.split_once('-').is_some_and(|(_, digits)| digits.starts_with(MARK) && digits.len() % 2 == 0)
+}
 
 /// The id of a kind of thing that has this name.
 pub fn id(kind: &str, name: &str) -> String {
@@ -39,7 +72,7 @@ mod tests {
         let own = pb::AwsVpcConfiguration { subnets, ..Default::default() };
         match constraint(Some(&pb::NetworkConfiguration { awsvpc_configuration: Some(own) })) {
             Some(Constraint::MemberOf(text)) => Some(text),
-            Some(Constraint::DistinctInstance) | None => None,
+            Some(Constraint::DistinctInstance | Constraint::InSubnets(_)) | None => None,
         }
     }
 

@@ -1,7 +1,5 @@
 //! Security groups: what may be asked of them. ECS has no calls for them; the texts are EC2's where it has one.
 
-use std::collections::BTreeMap;
-
 use berth_proto::admin::v1 as pb;
 use berth_proto::agent::v1 as agent;
 
@@ -9,12 +7,14 @@ use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::limits::SECURITY_GROUPS;
 use crate::ec2::limits::RULES_PER_GROUP;
-use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::ec2::security_group::{Direction, Icmp, Peer, Protocol, Rule, SecurityGroup};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
 pub mod launch_template;
 pub mod permission;
+pub mod tag;
+pub mod vpc;
 
 /// Characters of a name and of a description. Source: EC2 API, `CreateSecurityGroup`.
 const TEXT_LENGTH: usize = 255;
@@ -27,12 +27,23 @@ pub fn create(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<String> {
+    let group = new_group(request, None, view, admission)?;
+    Ok((group.id.clone(), permission::store(group, view)))
+}
+
+/// A group of a VPC, `None` being the default VPC. It has no record yet.
+fn new_group(
+    request: &pb::CreateSecurityGroupRequest,
+    vpc_id: Option<String>,
+    view: &State,
+    admission: &mut Admission,
+) -> Result<SecurityGroup, ApiError> {
     let name = checked_text("name", &request.name)?;
     if name.is_empty() || name.starts_with("sg-") {
         let text = format!("Invalid value {name:?} for name. It must not be empty, nor begin with sg-.");
         return Err(ApiError::invalid(text));
     }
-    if view.security_group(name).is_some() {
+    if view.group_named(vpc_id.as_deref(), name).is_some() {
         let text = format!("The security group '{name}' already exists.");
         return Err(ApiError::new(Exception::ResourceExists, text));
     }
@@ -40,16 +51,14 @@ pub fn create(
         let text = format!("At most {SECURITY_GROUPS} security groups are allowed.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
-    let group = SecurityGroup {
+    Ok(SecurityGroup {
         id: id(&request.group_id, view, admission)?,
         name: name.to_owned(),
         description: checked_text("description", &request.description)?.to_owned(),
-        ingress: Vec::new(),
         egress: vec![Rule::everything()],
-        generation: 1,
-        tags: BTreeMap::new(),
-    };
-    Ok((group.id.clone(), Command::PutSecurityGroup(Box::new(group))))
+        vpc_id,
+        ..SecurityGroup::default()
+    })
 }
 
 /// ChangeSecurityGroup.
@@ -57,27 +66,20 @@ pub fn change(request: &pb::ChangeSecurityGroupRequest, view: &State) -> Accepte
     let mut group = known(&request.group, view)?.clone();
     revoke(&mut group.ingress, &request.revoke_ingress, view)?;
     revoke(&mut group.egress, &request.revoke_egress, view)?;
-    authorize(&mut group.ingress, &request.authorize_ingress, view)?;
-    authorize(&mut group.egress, &request.authorize_egress, view)?;
-    group.generation += 1;
-    Ok((group.id.clone(), Command::PutSecurityGroup(Box::new(group))))
+    let ingress = request.authorize_ingress.iter().map(|given| (Direction::Ingress, given));
+    for (direction, given) in ingress.chain(request.authorize_egress.iter().map(|it| (Direction::Egress, it)))
+    {
+        add_rule(&mut group, direction, rule(given, view)?)?;
+    }
+    Ok((group.id.clone(), permission::store(group, view)))
 }
 
 /// DeleteSecurityGroup.
 pub fn delete(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<()> {
     let group = known(&request.group, view)?;
-    let is_named = |named: &str| named == group.id || named == group.name;
-    let by_task = view.tasks().filter(|task| !task.is_stopped()).any(|task| {
-        task.network.as_ref().is_some_and(|network| network.security_groups.iter().any(|one| is_named(one)))
-    });
-    let others = view.security_groups().filter(|other| other.id != group.id);
-    let by_group = others.flat_map(SecurityGroup::named_groups).any(is_named);
-    let mut balancers = view.elb().balancers();
-    let by_balancer = balancers.any(|one| one.spec.security_groups.iter().any(|named| is_named(named)));
-    if by_task || by_group || by_balancer {
-        let text = format!("resource {} has a dependent object", group.id);
-        return Err(ApiError::new(Exception::ResourceInUse, text));
-    }
+    permission::check_deletable(group)?;
+    permission::check_unused(group, view)
+        .map_err(|error| ApiError { exception: Exception::ResourceInUse, ..error })?;
     Ok(((), Command::DeleteSecurityGroup(group.id.clone())))
 }
 
@@ -130,23 +132,23 @@ fn checked_text<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     Ok(text)
 }
 
-fn authorize(
-    rules: &mut Vec<Rule>,
-    given: &[agent::SecurityGroupRule],
-    view: &State,
-) -> Result<(), ApiError> {
-    for message in given {
-        let rule = rule(message, view)?;
-        if rules.iter().any(|known| known.is_same(&rule)) {
-            let text = format!("the specified rule \"{rule}\" already exists");
-            return Err(ApiError::new(Exception::ResourceExists, text));
-        }
-        rules.push(rule);
+fn add_rule(group: &mut SecurityGroup, direction: Direction, mut rule: Rule) -> Result<(), ApiError> {
+    let rules = group.rules_mut(direction);
+    if rules.iter().any(|known| known.is_same(&rule)) {
+        let text = format!("the specified rule \"{rule}\" already exists");
+        return Err(ApiError::new(Exception::ResourceExists, text));
     }
-    if rules.len() > RULES_PER_GROUP {
+    if rules.len() >= RULES_PER_GROUP {
         let text = format!("A security group can have at most {RULES_PER_GROUP} rules in each direction.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
     }
+    // A rule that was modified keeps the id of its former content.
+    let id = group.rule_id(direction, &rule);
+    if group.find_rule(&id).is_some() {
+        let hash = crate::core::arn::fnv128(format!("{id} {}", group.generation).as_bytes());
+        rule.id = Some(format!("sgr-0{:016x}", hash >> 64));
+    }
+    group.rules_mut(direction).push(rule);
     Ok(())
 }
 
@@ -168,15 +170,26 @@ fn rule(message: &agent::SecurityGroupRule, view: &State) -> Result<Rule, ApiErr
     })?;
     let peer = match (message.cidr.as_str(), message.group_id.as_str()) {
         ("", "") => return Err(ApiError::invalid("A rule needs a CIDR block or a security group.")),
-        (cidr, "") => {
-            let peer = cidr.parse().map(Peer::Addresses).ok().or_else(|| cidr.parse().map(Peer::Ipv6).ok());
-            peer.ok_or_else(|| ApiError::invalid(format!("CIDR block {cidr} is malformed")))?
-        }
+        (cidr, "") => permission::addresses(cidr)?,
         ("", group) => Peer::Group(known(group, view)?.id.clone()),
         _ => return Err(ApiError::invalid("A rule can have a CIDR block or a security group, not both.")),
     };
     let description = checked_text("rule", &message.description)?.to_owned();
-    Ok(Rule { protocol, ports: ports(protocol, message)?, peer, description })
+    let rule = Rule::new(protocol, ports(protocol, message)?, peer);
+    Ok(Rule { description, icmp: icmp(protocol, message)?, ..rule })
+}
+
+fn icmp(protocol: Protocol, message: &agent::SecurityGroupRule) -> Result<Option<Icmp>, ApiError> {
+    let byte = |number: u32| {
+        u8::try_from(number).map_err(|_| ApiError::invalid("An ICMP type or code must be between 0 and 255."))
+    };
+    match (protocol, message.icmp_type, message.icmp_code) {
+        (_, None, None) => Ok(None),
+        (Protocol::Icmp, Some(kind), code) => {
+            Ok(Some(Icmp { kind: byte(kind)?, code: code.map(byte).transpose()? }))
+        }
+        _ => Err(ApiError::invalid("An ICMP code needs a type, and a type needs the protocol icmp.")),
+    }
 }
 
 fn ports(protocol: Protocol, message: &agent::SecurityGroupRule) -> Result<Option<(u16, u16)>, ApiError> {

@@ -1,5 +1,7 @@
 //! Read-only queries on the state of EC2.
 
+use std::borrow::Cow;
+
 use crate::core::id::InstanceId;
 use crate::ec2::network::{Addressing, Block};
 use crate::ec2::security_group::SecurityGroup;
@@ -8,7 +10,9 @@ use crate::state::State;
 
 pub mod fleet;
 pub mod launch_template;
+pub mod network;
 pub mod subnet;
+pub mod vpc;
 pub mod zone;
 
 // === impl State ===
@@ -19,10 +23,24 @@ impl State {
         self.security_groups.values().map(AsRef::as_ref)
     }
 
-    /// The security group with this id or name.
+    /// The security group with this id, or that of the default VPC with this name.
     pub fn security_group(&self, id_or_name: &str) -> Option<&SecurityGroup> {
         let by_id = self.security_groups.get(id_or_name).map(AsRef::as_ref);
-        by_id.or_else(|| self.security_groups().find(|group| group.name == id_or_name))
+        by_id.or_else(|| self.group_named(None, id_or_name))
+    }
+
+    /// The security group with this name in a VPC, `None` being the default VPC.
+    pub fn group_named(&self, vpc_id: Option<&str>, name: &str) -> Option<&SecurityGroup> {
+        self.security_groups().find(|group| group.name == name && group.vpc_id.as_deref() == vpc_id)
+    }
+
+    /// As [`Self::security_group`], but also finds the default group of the default VPC while it has no record.
+    pub fn group_or_default(&self, id_or_name: &str) -> Option<Cow<'_, SecurityGroup>> {
+        self.security_group(id_or_name).map(Cow::Borrowed).or_else(|| {
+            let default = SecurityGroup::unchanged_default();
+            let is_meant = default.id == id_or_name || default.name == id_or_name;
+            (is_meant && self.security_group(&default.name).is_none()).then_some(Cow::Owned(default))
+        })
     }
 }
 

@@ -69,7 +69,7 @@ pub fn required_by(rules: &PlacementRules) -> Option<&str> {
         Constraint::MemberOf(text) => {
             text.strip_prefix(CONSTRAINT_PREFIX)?.strip_suffix('\'').filter(|name| !name.contains('\''))
         }
-        Constraint::DistinctInstance => None,
+        Constraint::DistinctInstance | Constraint::InSubnets(_) => None,
     })
 }
 

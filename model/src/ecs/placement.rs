@@ -26,6 +26,8 @@ pub enum Constraint {
     DistinctInstance,
     /// The cluster query language holds for the instance.
     MemberOf(String),
+    /// The instance is in the zone of one of these subnets.
+    InSubnets(Vec<String>),
 }
 
 /// What to prefer among the instances on which a task fits.

@@ -3,8 +3,14 @@
 from berth import client, definition, refused, until
 from group import asg, template
 
-ecs = client("ecs")
-NETWORK = {"awsvpcConfiguration": {"subnets": ["subnet-1"]}}
+ecs, ec2 = client("ecs"), client("ec2")
+# Three zones, although the fleet has no host yet.
+VPC = ec2.create_vpc(CidrBlock="10.9.0.0/16")["Vpc"]["VpcId"]
+SUBNETS = [
+    ec2.create_subnet(VpcId=VPC, CidrBlock=f"10.9.{number}.0/24", AvailabilityZone=f"us-east-1{letter}")["Subnet"]["SubnetId"]
+    for number, letter in enumerate("abc")
+]
+NETWORK = {"awsvpcConfiguration": {"subnets": SUBNETS}}
 
 
 def strategy(name):
@@ -38,7 +44,7 @@ ecs.register_task_definition(**definition("web", networkMode="host"))
 
 # Managed instances.
 requirements = {"vCpuCount": {"min": 2, "max": 2}, "memoryMiB": {"min": 0}}
-launch = {"ec2InstanceProfileArn": "profile", "networkConfiguration": {"subnets": ["subnet-1"]}, "instanceRequirements": requirements}
+launch = {"ec2InstanceProfileArn": "profile", "networkConfiguration": {"subnets": SUBNETS}, "instanceRequirements": requirements}
 managed = {"infrastructureRoleArn": "role", "instanceLaunchTemplate": launch}
 made = ecs.create_capacity_provider(name="managed", cluster="default", managedInstancesProvider=managed)["capacityProvider"]
 assert (made["type"], made["cluster"]) == ("MANAGED_INSTANCES", "default"), made
@@ -71,7 +77,7 @@ until("the group of the managed instances is gone", lambda: groups() == ["hosts"
 # The task needs a whole machine, so the group grows for another cluster.
 ecs.create_cluster(clusterName="empty", capacityProviders=["FARGATE"])
 ecs.register_task_definition(**definition("large", networkMode="awsvpc", cpu="1024", memory="2048"))
-version = client("ec2").create_launch_template_version(
+version = ec2.create_launch_template_version(
     LaunchTemplateName="hosts", SourceVersion="1", LaunchTemplateData={"InstanceType": "medium"}
 )["LaunchTemplateVersion"]["VersionNumber"]
 asg.update_auto_scaling_group(AutoScalingGroupName="hosts", LaunchTemplate={"LaunchTemplateName": "hosts", "Version": str(version)})

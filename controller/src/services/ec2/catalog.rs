@@ -54,13 +54,21 @@ pub(super) fn images(
         public: Some(true),
         ..self::image(one.id(), one.name, one.owner(), one.architecture())
     });
+    // Configurations name AMIs of AWS by their ids, and Terraform reads them.
+    let is_copied = |id: &&String| {
+        image::is_id(id) && !image::is_own(id) && image::optimized().all(|one| one.id() != **id)
+    };
+    let copied = request.image_ids.iter().filter(is_copied).map(|id| pb::Image {
+        description: Some("Stands for the default image of a group's machine driver".to_owned()),
+        ..self::image(id.clone(), id, account, "x86_64")
+    });
     let asked = Asked {
         ids: &request.image_ids,
         filters: &request.filters,
         max_results: request.max_results,
         next_token: request.next_token.as_deref(),
     };
-    let (mut images, next_token) = select(own.chain(optimized).collect(), &asked)?;
+    let (mut images, next_token) = select(own.chain(optimized).chain(copied).collect(), &asked)?;
     let (owners, users) = (&request.owners, &request.executable_users);
     images.retain(|image| {
         let is_owner = |owner: &String| {

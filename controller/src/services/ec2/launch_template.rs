@@ -52,7 +52,7 @@ impl LaunchTemplates for Handlers {
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
-            let all = view.launch_templates().iter().map(|template| render(template)).collect();
+            let all = view.launch_templates().visible().map(|template| render(template)).collect();
             let (launch_templates, next_token) = select(all, &asked)?;
             Ok(pb::DescribeLaunchTemplatesResponse { launch_templates, next_token })
         })
@@ -158,7 +158,7 @@ fn versions<'a>(
     let selectors = &request.versions;
     let is_symbolic = |selector: &String| selector == LATEST || selector == DEFAULT;
     let templates = if id.or(name).is_none() && !selectors.is_empty() && selectors.iter().all(is_symbolic) {
-        view.launch_templates().iter().collect()
+        view.launch_templates().visible().collect()
     } else {
         vec![find(id, name, view)?]
     };

@@ -1,13 +1,17 @@
 //! What each operation of EC2 needs of its caller.
 
 use berth_model::ec2::image;
-use berth_model::ec2::validate::permission::{known, tagged};
+use berth_model::ec2::validate::permission::known;
+use berth_model::ec2::validate::tag::group_of;
 use berth_model::ec2::view::launch_template::find;
+use berth_model::ec2::vpc::Spec;
 use berth_model::state::State;
 use berth_proto::ec2::v1 as pb;
 
 use crate::api::authorization::resources::{arn, parameter, security_group};
 use crate::api::authorization::{Needs, Operations, Resource, declare};
+
+mod vpc;
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("ec2");
@@ -27,6 +31,7 @@ pub(super) fn declare(operations: &mut Operations) {
         "DescribeLaunchTemplateVersions",
     ]);
     launch_templates(operations);
+    vpc::declare(operations);
     declare!(operations, CreateSecurityGroupRequest, |request, needs| {
         let tags = request.tag_specifications.iter().flat_map(|specification| &specification.tags);
         needs.request_tags(tags.map(|tag| (tag.key(), tag.value())));
@@ -42,15 +47,28 @@ pub(super) fn declare(operations: &mut Operations) {
         "RevokeSecurityGroupEgress",
     ] {
         operations.add::<pb::ChangeRulesRequest>(name, |request, needs| {
+            vpc::requested_tags(&request.tag_specifications, needs);
             group(request.group_id.as_deref(), request.group_name.as_deref(), needs);
         });
     }
+    for name in ["UpdateSecurityGroupRuleDescriptionsIngress", "UpdateSecurityGroupRuleDescriptionsEgress"] {
+        operations.add::<pb::UpdateRuleDescriptionsRequest>(name, |request, needs| {
+            group(request.group_id.as_deref(), request.group_name.as_deref(), needs);
+        });
+    }
+    declare!(operations, ModifySecurityGroupRulesRequest, |request, needs| {
+        group(Some(request.group_id()), None, needs);
+    });
     declare!(operations, CreateTagsRequest | DeleteTagsRequest, |request, needs| {
         let view = needs.view;
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
-        needs.on_each(&request.resources, |id| match view.launch_templates().by_id(id) {
-            Some(_) => launch_template(Some(id), None, view),
-            None => security_group(tagged(id, view).ok(), view),
+        needs.on_each(&request.resources, |id| {
+            match (view.launch_templates().by_id(id), Spec::type_of(id)) {
+                (Some(_), _) => launch_template(Some(id), None, view),
+                (None, Some(kind)) => vpc::resource(kind, id, view),
+                // The tags of a rule belong to whoever may tag its group.
+                (None, None) => security_group(group_of(id, view).as_ref(), view),
+            }
         });
     });
 }
@@ -95,5 +113,5 @@ fn launch_template(id: Option<&str>, name: Option<&str>, view: &State) -> Resour
 }
 
 fn group(id: Option<&str>, name: Option<&str>, needs: &mut Needs<'_>) {
-    needs.on(security_group(known(id, name, needs.view).ok(), needs.view));
+    needs.on(security_group(known(id, name, needs.view).ok().as_deref(), needs.view));
 }

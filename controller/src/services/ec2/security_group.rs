@@ -1,6 +1,7 @@
 //! Security groups, made and changed as in EC2: the handlers.
 
-use berth_model::ec2::validate::permission::{self as validate, Direction};
+use berth_model::ec2::security_group::Direction;
+use berth_model::ec2::validate::permission as validate;
 use berth_proto::ec2::v1 as pb;
 use berth_proto::ec2::v1::security_groups_server::SecurityGroups;
 use tonic::Request;
@@ -19,7 +20,7 @@ impl SecurityGroups for Handlers {
     ) -> Answer<pb::CreateSecurityGroupResponse> {
         let answer = self.change(request, validate::create_group, |id, view| {
             let group = view.security_group(&id).ok_or(GONE)?;
-            let (tags, arn) = (render::tags(&group.tags), Some(render::group_arn(view, &id)));
+            let (tags, arn) = (render::tags(&group.tags), Some(render::arn("security-group", &id, view)));
             Ok(pb::CreateSecurityGroupResponse { group_id: Some(id), tags, arn })
         });
         answer.await
@@ -75,11 +76,32 @@ impl SecurityGroups for Handlers {
                 max_results: request.max_results,
                 next_token: request.next_token.as_deref(),
             };
-            let all = view.security_groups().flat_map(|group| render::rules(group, view)).collect();
-            let (rules, next_token) = select(all, &asked)?;
+            let (rules, next_token) = select(render::group::rules(view), &asked)?;
             Ok(pb::DescribeSecurityGroupRulesResponse { rules, next_token })
         });
         answer.await
+    }
+
+    async fn modify_security_group_rules(
+        &self,
+        request: Request<pb::ModifySecurityGroupRulesRequest>,
+    ) -> Answer<pb::DoneResponse> {
+        let modify = |request: &_, view: &_, _: &mut _| validate::modify(request, view);
+        self.change(request, modify, |(), _| Ok(pb::DoneResponse { is_done: Some(true) })).await
+    }
+
+    async fn update_security_group_rule_descriptions_ingress(
+        &self,
+        request: Request<pb::UpdateRuleDescriptionsRequest>,
+    ) -> Answer<pb::DoneResponse> {
+        self.set_rule_descriptions(request, Direction::Ingress).await
+    }
+
+    async fn update_security_group_rule_descriptions_egress(
+        &self,
+        request: Request<pb::UpdateRuleDescriptionsRequest>,
+    ) -> Answer<pb::DoneResponse> {
+        self.set_rule_descriptions(request, Direction::Egress).await
     }
 }
 
@@ -94,10 +116,19 @@ impl Handlers {
         let authorize = |request: &_, view: &_, _: &mut _| validate::authorize(request, direction, view);
         let answer = self.change(request, authorize, |(id, given), view| {
             let group = view.security_group(&id).ok_or(GONE)?;
-            let rules = given.iter().map(|rule| render::rule(group, direction, rule, view)).collect();
+            let rules = given.iter().map(|rule| render::group::rule(group, direction, rule, view)).collect();
             Ok(pb::AuthorizeRulesResponse { is_done: Some(true), rules })
         });
         answer.await
+    }
+
+    async fn set_rule_descriptions(
+        &self,
+        request: Request<pb::UpdateRuleDescriptionsRequest>,
+        direction: Direction,
+    ) -> Answer<pb::DoneResponse> {
+        let update = |request: &_, view: &_, _: &mut _| validate::set_descriptions(request, direction, view);
+        self.change(request, update, |(), _| Ok(pb::DoneResponse { is_done: Some(true) })).await
     }
 
     async fn revoke(

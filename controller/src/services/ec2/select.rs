@@ -7,6 +7,24 @@ use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::pattern::is_like;
 use berth_proto::ec2::v1 as pb;
 
+pub(super) mod vpc;
+
+/// The filters and the page of a request, and optionally its ids.
+macro_rules! page {
+    ($request:ident) => {
+        page!($request, &[])
+    };
+    ($request:ident, $ids:expr) => {
+        $crate::services::ec2::select::Asked {
+            ids: $ids,
+            filters: &$request.filters,
+            max_results: $request.max_results,
+            next_token: $request.next_token.as_deref(),
+        }
+    };
+}
+pub(super) use page;
+
 /// Source: EC2 API, `Filter.Values`.
 const VALUES: usize = 200;
 /// Of one value. Matching a pattern takes its length times that of the text.
@@ -45,6 +63,11 @@ pub(super) trait Listed: Default {
     /// The same for a filter that compares a number.
     fn number(&self, _filter: &str) -> Option<i64> {
         None
+    }
+
+    /// The same for a filter that compares several numbers.
+    fn numbers(&self, filter: &str) -> Option<Vec<i64>> {
+        self.number(filter).map(|number| vec![number])
     }
 }
 
@@ -100,7 +123,7 @@ pub(super) fn named(
 
 fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
     let name = filter.name();
-    if !is_of_tags(name) && T::default().values(name).is_none() && T::default().number(name).is_none() {
+    if !is_of_tags(name) && T::default().values(name).is_none() && T::default().numbers(name).is_none() {
         return Err(ApiError::invalid(format!("The filter '{name}' is invalid")));
     }
     if filter.values.is_empty() {
@@ -122,8 +145,10 @@ fn is_of_tags(filter: &str) -> bool {
 }
 
 fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
-    if let Some(number) = one.number(filter.name()) {
-        return filter.values.iter().any(|pattern| is_like(&number.to_string(), pattern));
+    if let Some(numbers) = one.numbers(filter.name()) {
+        let is_wanted =
+            |number: &i64| filter.values.iter().any(|pattern| is_like(&number.to_string(), pattern));
+        return numbers.iter().any(is_wanted);
     }
     let values = match filter.name() {
         "tag-key" => one.tags().iter().map(pb::Tag::key).collect(),
@@ -133,6 +158,10 @@ fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
         },
     };
     values.iter().any(|value| filter.values.iter().any(|pattern| is_like(value, pattern)))
+}
+
+fn named_groups(permissions: &[pb::IpPermission]) -> Vec<&str> {
+    permissions.iter().flat_map(|permission| &permission.groups).map(pb::GroupPair::group_id).collect()
 }
 
 pub(super) const fn text_of(truth: bool) -> &'static str {
@@ -154,59 +183,11 @@ impl Listed for pb::AvailabilityZone {
             "region-name" => self.region_name(),
             "zone-type" => self.zone_type(),
             "opt-in-status" => self.opt_in_status(),
+            "group-name" => self.group_name(),
+            "group-long-name" => self.group_long_name(),
+            "network-border-group" => self.network_border_group(),
             _ => return None,
         }])
-    }
-}
-
-impl Listed for pb::Vpc {
-    const MISSING: (Exception, &'static str) = (Exception::VpcNotFound, "vpc ID");
-
-    fn id(&self) -> &str {
-        self.vpc_id()
-    }
-
-    fn values(&self, filter: &str) -> Option<Vec<&str>> {
-        Some(vec![match filter {
-            "vpc-id" => self.vpc_id(),
-            "owner-id" => self.owner_id(),
-            "state" => self.state(),
-            "cidr" | "cidr-block-association.cidr-block" => self.cidr_block(),
-            "is-default" | "isDefault" => text_of(self.is_default()),
-            _ => return None,
-        }])
-    }
-
-    fn tags(&self) -> &[pb::Tag] {
-        &self.tags
-    }
-}
-
-impl Listed for pb::Subnet {
-    const MISSING: (Exception, &'static str) = (Exception::SubnetNotFound, "subnet ID");
-
-    fn id(&self) -> &str {
-        self.subnet_id()
-    }
-
-    fn values(&self, filter: &str) -> Option<Vec<&str>> {
-        Some(vec![match filter {
-            "subnet-id" => self.subnet_id(),
-            "subnet-arn" => self.subnet_arn(),
-            "vpc-id" => self.vpc_id(),
-            "owner-id" => self.owner_id(),
-            "state" => self.state(),
-            "availability-zone" | "availabilityZone" => self.availability_zone(),
-            "availability-zone-id" | "availabilityZoneId" => self.availability_zone_id(),
-            "cidr-block" | "cidr" | "cidrBlock" => self.cidr_block(),
-            "default-for-az" | "defaultForAz" => text_of(self.default_for_az()),
-            "map-public-ip-on-launch" => text_of(self.map_public_ip_on_launch()),
-            _ => return None,
-        }])
-    }
-
-    fn tags(&self) -> &[pb::Tag] {
-        &self.tags
     }
 }
 
@@ -224,6 +205,8 @@ impl Listed for pb::SecurityGroup {
             "description" => self.description(),
             "owner-id" => self.owner_id(),
             "vpc-id" => self.vpc_id(),
+            "ip-permission.group-id" => return Some(named_groups(&self.ingress)),
+            "egress.ip-permission.group-id" => return Some(named_groups(&self.egress)),
             _ => return None,
         }])
     }
@@ -247,31 +230,9 @@ impl Listed for pb::SecurityGroupRule {
             _ => return None,
         }])
     }
-}
 
-impl Listed for pb::RouteTable {
-    const MISSING: (Exception, &'static str) = (Exception::RouteTableNotFound, "routeTable ID");
-
-    fn id(&self) -> &str {
-        self.route_table_id()
-    }
-
-    fn values(&self, filter: &str) -> Option<Vec<&str>> {
-        let of_routes = |value: fn(&pb::Route) -> &str| {
-            self.routes.iter().map(value).filter(|value| !value.is_empty()).collect::<Vec<_>>()
-        };
-        Some(match filter {
-            "route-table-id" | "association.route-table-id" => vec![self.route_table_id()],
-            "vpc-id" => vec![self.vpc_id()],
-            "owner-id" => vec![self.owner_id()],
-            "association.main" => vec![text_of(true)],
-            // It is that of all subnets which have none of their own.
-            "association.subnet-id" | "association.gateway-id" => Vec::new(),
-            "route.destination-cidr-block" => of_routes(pb::Route::destination),
-            "route.gateway-id" => of_routes(pb::Route::gateway_id),
-            "route.nat-gateway-id" => of_routes(pb::Route::nat_gateway_id),
-            _ => return None,
-        })
+    fn tags(&self) -> &[pb::Tag] {
+        &self.tags
     }
 }
 

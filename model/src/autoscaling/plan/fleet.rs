@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::Round;
+use crate::autoscaling::GROUP_ATTRIBUTE;
 use crate::autoscaling::driver::{ErrorCode, Shape};
 use crate::autoscaling::group::Backoff;
 use crate::autoscaling::machine::Spec;
 use crate::autoscaling::view::launch::{self, Resolved};
+use crate::autoscaling::view::zone;
 use crate::core::id::ClusterName;
 use crate::core::time::Timestamp;
 use crate::ecs::view::capacity_provider::used_by;
-
-/// The attribute with the name of a host's group.
-const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
 
 /// A shape in a zone.
 pub(super) struct Choice<'a> {
@@ -34,18 +33,6 @@ pub(super) struct Fleet<'a> {
     zones: BTreeMap<String, u32>,
     /// Machines of all groups of the driver, by shape.
     shapes: BTreeMap<String, u32>,
-}
-
-/// The driver's zone for one of the group. `us-east-1b` means its second zone, unless it has one of that name.
-fn zone_of<'a>(wanted: &'a str, offered: &[&'a String], region: &str) -> &'a str {
-    if offered.iter().any(|zone| *zone == wanted) {
-        return wanted;
-    }
-    let position = match wanted.strip_prefix(region).map(str::as_bytes) {
-        Some(&[letter @ b'a'..=b'z']) => usize::from(letter - b'a').checked_rem(offered.len()),
-        Some(_) | None => None,
-    };
-    position.map_or(wanted, |at| offered[at])
 }
 
 fn spec(round: &Round<'_>, resolved: &Resolved<'_>, cluster: &ClusterName, at: usize, zone: &str) -> Spec {
@@ -101,12 +88,8 @@ impl<'a> Fleet<'a> {
         if view.active_cluster(&cluster).is_none() {
             return Err(format!("Its machines would join cluster {cluster}, which does not exist."));
         }
-        let shapes = round.drivers.get(&group.driver).into_iter().flat_map(|driver| &driver.shapes);
-        let mut offered: Vec<&String> = shapes.flat_map(|shape| &shape.zones).collect();
-        offered.sort_unstable();
-        offered.dedup();
-        let zones = group.zones.iter().map(|zone| zone_of(zone, &offered, &view.scope().region));
-        let mut zones: BTreeMap<String, u32> = zones.map(|zone| (zone.to_owned(), 0)).collect();
+        let zones = zone::of_machines(group, view, round.drivers).into_iter();
+        let mut zones: BTreeMap<String, u32> = zones.map(|zone| (zone, 0)).collect();
         let holds = |backoff: &&Backoff| backoff.lasts_at(now) && backoff.template == resolved.template;
         let mut choices = Vec::new();
         for (at, offer) in resolved.offers.iter().enumerate() {

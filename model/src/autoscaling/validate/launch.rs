@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use berth_proto::asg::v1 as pb;
 
-use super::{number, one_of, required, unsupported};
+use super::{configuration, number, one_of, required};
 use crate::autoscaling::group::TemplateRef;
 use crate::autoscaling::limits::GROUP_SIZE;
 use crate::autoscaling::view::launch::Resolved;
@@ -13,7 +13,8 @@ use crate::autoscaling::{Drivers, Group};
 use crate::core::error::ApiError;
 use crate::core::wire::Wire;
 use crate::ec2::launch_template::{DEFAULT, LaunchTemplate};
-use crate::ec2::subnet;
+use crate::ec2::validate::vpc::usage;
+use crate::ec2::view::zone::Zones;
 use crate::state::State;
 
 /// Overrides of a mixed instances policy. Source: EC2 Auto Scaling API, `LaunchTemplateOverrides`.
@@ -60,6 +61,7 @@ pub(super) fn set_template(
         (Some(template), None) => (Some(completed(template, view)?), None),
         (None, Some(policy)) => (None, Some(merged(policy, spec.mixed_instances_policy.take(), view)?)),
     };
+    spec.launch_configuration_name = None;
     let mixed = spec.mixed_instances_policy.as_ref().and_then(|policy| policy.launch_template.as_ref());
     let template = mixed.map_or(&spec.launch_template, |mixed| &mixed.launch_template_specification);
     group.template = template.as_ref().map(|template| TemplateRef {
@@ -72,6 +74,31 @@ pub(super) fn set_template(
     Ok(())
 }
 
+/// Replaces the group's template or its mixed instances policy by a launch configuration.
+pub(super) fn set_configuration(
+    group: &mut Group,
+    request: &pb::UpdateAutoScalingGroupRequest,
+    view: &State,
+) -> Result<(), ApiError> {
+    let name = request.launch_configuration_name();
+    if name.is_empty() {
+        return Ok(());
+    }
+    if request.launch_template.is_some() || request.mixed_instances_policy.is_some() {
+        return Err(ApiError::invalid(
+            "Specify only one of LaunchConfigurationName, LaunchTemplate and MixedInstancesPolicy.",
+        ));
+    }
+    set_template(group, Some(&configuration::reference(name, view)?), None, view)?;
+    let launch_configuration_name = Some(name.to_owned());
+    group.spec = Wire::new(pb::AutoScalingGroup {
+        launch_configuration_name,
+        launch_template: None,
+        ..group.spec.to_owned_message()
+    });
+    Ok(())
+}
+
 /// Sets the zones from `AvailabilityZones` or the subnets. Subnets that were made elsewhere do not name a zone.
 pub(super) fn set_zones(
     group: &mut Group,
@@ -80,9 +107,11 @@ pub(super) fn set_zones(
     drivers: &Drivers,
 ) -> Result<(), ApiError> {
     let subnets = request.vpc_zone_identifier().split(',').map(str::trim).filter(|id| !id.is_empty());
-    let of_subnets: BTreeSet<String> = subnets.map(subnet::zone).collect::<Option<_>>().unwrap_or_default();
+    let of_subnets: BTreeSet<String> = usage::zones(&Vec::from_iter(subnets), view)?.unwrap_or_default();
     let named: BTreeSet<String> = request.availability_zones.iter().cloned().collect();
-    if !named.is_empty() && !of_subnets.is_empty() && named != of_subnets {
+    let all = Zones::new(view, drivers);
+    let spelled = |zones: &BTreeSet<String>| BTreeSet::from_iter(zones.iter().map(|zone| all.name_of(zone)));
+    if !named.is_empty() && !of_subnets.is_empty() && spelled(&named) != spelled(&of_subnets) {
         let message =
             "The availability zones of the specified subnets and the Auto Scaling group do not match.";
         return Err(ApiError::invalid(message));
@@ -105,7 +134,13 @@ pub(super) fn set_zones(
 }
 
 /// Rejects a group whose instance types exist in none of its zones.
-pub(super) fn check_offered(zones: &[String], resolved: &Resolved<'_>) -> Result<(), ApiError> {
+pub(super) fn check_offered(
+    group: &Group,
+    resolved: &Resolved<'_>,
+    view: &State,
+    drivers: &Drivers,
+) -> Result<(), ApiError> {
+    let zones = zone::of_machines(group, view, drivers);
     let places = || resolved.offers.iter().map(|offer| &offer.shape.zones);
     if places().any(|offered| offered.is_empty() || offered.iter().any(|zone| zones.contains(zone))) {
         return Ok(());
@@ -193,8 +228,12 @@ fn check_overrides(overrides: &[pb::LaunchTemplateOverrides]) -> Result<(), ApiE
                 "The overrides have the instance type {kind} more than once."
             )));
         }
-        if !matches!(item.weighted_capacity(), "" | "1") {
-            return Err(unsupported("A WeightedCapacity other than 1"));
+        if item
+            .weighted_capacity
+            .as_ref()
+            .is_some_and(|weight| !weight.is_empty() && !matches!(weight.parse::<u16>(), Ok(1..=999)))
+        {
+            return Err(ApiError::invalid("A WeightedCapacity must be from 1 to 999."));
         }
     }
     Ok(())

@@ -38,7 +38,7 @@ pub fn start(
         launch::set_template(&mut group, template, policy, view)?;
     }
     let resolved = resolve(&group, view, drivers).map_err(ApiError::invalid)?;
-    launch::check_offered(&group.zones, &resolved)?;
+    launch::check_offered(&group, &resolved, view, drivers)?;
     let machines = to_replace(old, &resolved, &preferences, view);
     check_removable(machines.iter().copied(), view, admission.now)?;
     // Checked last, because Terraform responds to this error by cancelling the refresh in progress.

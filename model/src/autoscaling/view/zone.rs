@@ -1,8 +1,10 @@
-//! The zones of a group that names none.
+//! The zones in which a group launches machines.
 
 use std::collections::BTreeSet;
 
 use crate::autoscaling::{Drivers, Group};
+use crate::ec2::view::zone::Zones;
+use crate::ec2::zone::{letter, position};
 use crate::ecs::container_instance::InstanceStatus;
 use crate::state::State;
 
@@ -21,4 +23,33 @@ pub(crate) fn defaults(group: &Group, view: &State, drivers: &Drivers) -> Vec<St
         return vec![format!("{}a", view.scope().region)];
     }
     zones.into_iter().take(ZONES).map(str::to_owned).collect()
+}
+
+/// The zones of a group as hosts call them.
+///
+/// `us-east-1b` means the region's second zone. If there is none, or the driver lacks one of the group's zones, the letters
+/// go round the zones that can be had.
+pub(crate) fn of_machines(group: &Group, view: &State, drivers: &Drivers) -> Vec<String> {
+    let region = &view.scope().region;
+    if group.zones.iter().all(|zone| letter(zone, region).is_none()) {
+        return group.zones.clone();
+    }
+    let shapes = drivers.get(&group.driver).into_iter().flat_map(|driver| &driver.shapes);
+    let offered: BTreeSet<&str> = shapes.flat_map(|shape| &shape.zones).map(String::as_str).collect();
+    let zones = Zones::new(view, drivers);
+    let named = |zone: &str| zones.letters().zone(letter(zone, region)?);
+    let is_offered = |zone: &str| offered.is_empty() || offered.contains(zone);
+    let follows_letters = group.zones.iter().filter_map(|zone| named(zone)).all(is_offered);
+    // Without these, a driver that has no zones launches in one that is called as in the group.
+    let others = zones.letters().iter().map(|(_, zone)| zone).filter(|zone| letter(zone, region).is_none());
+    let round: Vec<&str> =
+        if offered.is_empty() { others.collect() } else { offered.iter().copied().collect() };
+    let resolve = |zone: &String| {
+        let Some(letter) = letter(zone, region).filter(|_| !offered.contains(zone.as_str())) else {
+            return zone.clone();
+        };
+        let next = position(letter).checked_rem(round.len()).map(|at| round[at]);
+        named(zone).filter(|_| follows_letters).or(next).unwrap_or(zone).to_owned()
+    };
+    group.zones.iter().map(resolve).collect()
 }

@@ -45,7 +45,10 @@ pub fn create(
     let earlier = view.launch_templates().iter().map(|template| (&template.receipt, &template.id));
     match repeated(receipt(request.client_token(), request), earlier)? {
         Some(id) => Ok((id.clone(), None)),
-        None => new_template(request, read, view, admission).map(|(id, command)| (id, Some(command))),
+        None => {
+            let template = new_template(request, read, view, admission)?;
+            Ok((template.id.clone(), Some(logged(Command::Create(Box::new(template))))))
+        }
     }
 }
 
@@ -162,12 +165,13 @@ pub fn remove_tags(template: &LaunchTemplate, tags: &[pb::GivenTag]) -> Accepted
     Ok(((), edit(template, Edit::SetTags(left))))
 }
 
-fn new_template(
+/// Validates a new template.
+pub(crate) fn new_template(
     request: &pb::CreateLaunchTemplateRequest,
     read: ReadParameter<'_>,
     view: &State,
     admission: &mut Admission,
-) -> Accepted<String> {
+) -> Result<LaunchTemplate, ApiError> {
     let name = request.launch_template_name();
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"().-/_".contains(&byte);
     if !NAME_LENGTH.contains(&name.len()) || !name.bytes().all(is_allowed) {
@@ -180,7 +184,7 @@ fn new_template(
     }
     let given = request.launch_template_data.clone().unwrap_or_default();
     let first = new_version((given, None), request.version_description.as_deref(), read, view, admission)?;
-    let template = LaunchTemplate {
+    Ok(LaunchTemplate {
         id: format!("lt-0{:016x}", admission.ids.short()),
         name: name.to_owned(),
         created_at: admission.now,
@@ -191,8 +195,8 @@ fn new_template(
         default_version: 1,
         last_number: 1,
         versions: OrdMap::unit(1, Arc::new(first)),
-    };
-    Ok((template.id.clone(), logged(Command::Create(Box::new(template)))))
+        configuration: None,
+    })
 }
 
 /// Version 1 with these contents, which inherit from the source version.

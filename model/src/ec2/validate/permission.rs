@@ -1,32 +1,23 @@
-//! Security groups as EC2's clients make and change them: its permissions are rules of ours, several at a time.
+//! Security groups as EC2's clients create and change them. A permission stands for one rule for each of its peers.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use berth_proto::admin::v1 as admin;
-use berth_proto::agent::v1::SecurityGroupRule;
 use berth_proto::ec2::v1 as pb;
 
-use super::{change, create, delete};
+use super::vpc::endpoint::{GATEWAY_SERVICES, prefix_list_id, service_name};
+use super::vpc::error;
+use super::{add_rule, checked_text, new_group, tag};
 use crate::command::Command;
-use crate::core::error::{ApiError, Exception};
-use crate::core::tag;
-use crate::ec2::security_group::{SecurityGroup, render};
-use crate::ec2::subnet;
+use crate::core::error::{ApiError, Ec2Error, Exception};
+use crate::ec2::security_group::{DEFAULT_GROUP, Direction, Icmp, Peer, Protocol, Rule, SecurityGroup};
+use crate::ec2::view::vpc::vpc;
+use crate::ec2::vpc::{Endpoint, Kind, Vpc};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
-/// All ports, as EC2 has them.
-const EVERY_PORT: i32 = -1;
-const HIGHEST_PORT: u32 = 65_535;
-
-/// In which direction rules let something through.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    /// To the tasks of the group.
-    Ingress,
-    /// From them.
-    Egress,
-}
+/// All ports, types or codes, as EC2 writes it.
+const EVERY: i32 = -1;
 
 /// CreateSecurityGroup.
 pub fn create_group(
@@ -34,42 +25,28 @@ pub fn create_group(
     view: &State,
     admission: &mut Admission,
 ) -> Accepted<String> {
-    if let Some(vpc) = request.vpc_id.as_deref().filter(|vpc| *vpc != subnet::id("vpc", &view.scope().region))
-    {
-        return Err(ApiError::new(Exception::VpcNotFound, format!("The vpc ID '{vpc}' does not exist")));
-    }
+    let given = request.vpc_id.as_deref().map(|id| vpc(view, id).ok_or_else(|| Vpc::missing(id)));
+    let vpc_id = given.transpose()?.filter(|vpc| !vpc.is_default).map(|vpc| vpc.id);
     if request.description().is_empty() {
         return Err(ApiError::invalid("The request must contain the parameter GroupDescription"));
     }
-    let mut tags = BTreeMap::new();
-    for specification in &request.tag_specifications {
-        if specification.resource_type() != "security-group" {
-            let text = format!(
-                "'{}' is not a valid taggable resource type for this operation.",
-                specification.resource_type()
-            );
-            return Err(ApiError::invalid(text));
-        }
-        tags.extend(given_tags(&specification.tags)?);
-    }
+    let tags = tag::specified(&request.tag_specifications, "security-group")?;
     let asked = admin::CreateSecurityGroupRequest {
         name: request.group_name().to_owned(),
         description: request.description().to_owned(),
         ..Default::default()
     };
-    let (id, command) = create(&asked, view, admission)
+    let group = new_group(&asked, vpc_id, view, admission)
         .map_err(|refusal| as_ec2(refusal, Exception::ResourceExists, Exception::GroupDuplicate))?;
-    let Command::PutSecurityGroup(group) = command else { return Ok((id, command)) };
-    Ok((id, Command::PutSecurityGroup(Box::new(SecurityGroup { tags, ..*group }))))
+    Ok((group.id.clone(), store(SecurityGroup { tags, ..group }, view)))
 }
 
 /// DeleteSecurityGroup.
 pub fn delete_group(request: &pb::DeleteSecurityGroupRequest, view: &State) -> Accepted<String> {
     let group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
-    let asked = admin::DeleteSecurityGroupRequest { group: group.id.clone() };
-    let ((), command) = delete(&asked, view)
-        .map_err(|refusal| as_ec2(refusal, Exception::ResourceInUse, Exception::DependencyViolation))?;
-    Ok((group.id.clone(), command))
+    check_deletable(&group)?;
+    check_unused(&group, view)?;
+    Ok((group.id.clone(), Command::DeleteSecurityGroup(group.id.clone())))
 }
 
 /// AuthorizeSecurityGroupIngress and AuthorizeSecurityGroupEgress: the group, and the rules that it gets.
@@ -77,61 +54,108 @@ pub fn authorize(
     request: &pb::ChangeRulesRequest,
     direction: Direction,
     view: &State,
-) -> Accepted<(String, Vec<SecurityGroupRule>)> {
-    let group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
+) -> Accepted<(String, Vec<Rule>)> {
+    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
     if !request.rule_ids.is_empty() {
         return Err(ApiError::invalid("The parameter SecurityGroupRuleId is not recognized"));
     }
-    let rules = rules(request, view)?;
-    let mut asked = admin::ChangeSecurityGroupRequest { group: group.id.clone(), ..Default::default() };
-    match direction {
-        Direction::Ingress => asked.authorize_ingress.clone_from(&rules),
-        Direction::Egress => asked.authorize_egress.clone_from(&rules),
+    let tags = tag::specified(&request.tag_specifications, "security-group-rule")?;
+    let before = group.rules_mut(direction).len();
+    for rule in rules(&permissions(request), &group, view)? {
+        add_rule(&mut group, direction, Rule { tags: tags.clone(), ..rule })
+            .map_err(|refusal| as_ec2(refusal, Exception::ResourceExists, Exception::PermissionDuplicate))?;
     }
-    let (id, command) = change(&asked, view).map_err(|refusal| {
-        let refusal = as_ec2(refusal, Exception::ResourceExists, Exception::PermissionDuplicate);
-        as_ec2(refusal, Exception::ResourceNotFound, Exception::GroupNotFound)
-    })?;
-    Ok(((id, rules), command))
+    let added = group.rules_mut(direction)[before..].to_vec();
+    Ok(((group.id.clone(), added), store(group, view)))
 }
 
 /// RevokeSecurityGroupIngress and RevokeSecurityGroupEgress.
 pub fn revoke(request: &pb::ChangeRulesRequest, direction: Direction, view: &State) -> Accepted<()> {
-    let group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?;
-    let mut gone = if request.rule_ids.is_empty() { rules(request, view)? } else { Vec::new() };
+    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
+    if request.rule_ids.is_empty() {
+        for rule in rules(&permissions(request), &group, view)? {
+            let at = position(group.rules_mut(direction), &rule)?;
+            group.rules_mut(direction).remove(at);
+        }
+    }
     for id in &request.rule_ids {
-        let found = rules_of(group).find(|(of, rule)| *of == direction && rule_id(group, *of, rule) == *id);
-        let (_, rule) = found.ok_or_else(|| {
-            let text = format!("The security group rule ID '{id}' does not exist");
-            ApiError::new(Exception::RuleNotFound, text)
-        })?;
-        gone.push(rule);
+        let (_, at) = by_id(&group, id, Some(direction))?;
+        group.rules_mut(direction).remove(at);
     }
-    let mut asked = admin::ChangeSecurityGroupRequest { group: group.id.clone(), ..Default::default() };
-    match direction {
-        Direction::Ingress => asked.revoke_ingress = gone,
-        Direction::Egress => asked.revoke_egress = gone,
-    }
-    let (_, command) = change(&asked, view)
-        .map_err(|refusal| as_ec2(refusal, Exception::ResourceNotFound, Exception::PermissionNotFound))?;
-    Ok(((), command))
+    Ok(((), store(group, view)))
 }
 
-/// CreateTags, of one security group.
-pub fn put_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
-    let mut group = tagged(id, view)?.clone();
-    group.tags = tag::update(&group.tags, given_tags(tags)?, &[], |_| {
-        let text = format!("A resource can have at most {} tags.", tag::TAGS_PER_RESOURCE);
-        ApiError::new(Exception::LimitExceeded, text)
-    })?;
-    Ok(next(group))
+/// ModifySecurityGroupRules. A rule keeps its id and its tags.
+pub fn modify(request: &pb::ModifySecurityGroupRulesRequest, view: &State) -> Accepted<()> {
+    let mut group = known(Some(request.group_id()), None, view)?.into_owned();
+    for update in &request.security_group_rules {
+        let id = update.security_group_rule_id();
+        let (direction, at) = by_id(&group, id, None)?;
+        let given = update.security_group_rule.clone().unwrap_or_default();
+        let peers = [&given.cidr_ipv4, &given.cidr_ipv6, &given.prefix_list_id, &given.referenced_group_id];
+        let peer = match peers.map(|peer| peer.as_deref().filter(|text| !text.is_empty())) {
+            [Some(cidr), None, None, None] | [None, Some(cidr), None, None] => addresses(cidr)?,
+            [None, None, Some(id), None] => prefix_list(id, view)?,
+            [None, None, None, Some(id)] => other_group(Some(id), None, &group, view)?,
+            _ => {
+                return Err(ApiError::invalid(
+                    "A rule needs exactly one CIDR block, prefix list or security group.",
+                ));
+            }
+        };
+        let mut rule = traffic(given.ip_protocol(), given.from_port, given.to_port)?;
+        (rule.peer, rule.description) = (peer, checked_text("rule", given.description())?.to_owned());
+        rule.id = (group.rule_id(direction, &rule) != id).then(|| id.to_owned());
+        let rules = group.rules_mut(direction);
+        rule.tags = std::mem::take(&mut rules[at].tags);
+        rules[at] = rule;
+    }
+    for rules in [&group.ingress, &group.egress] {
+        let is_repeated = |(at, rule): &(usize, &Rule)| rules[..*at].iter().any(|other| other.is_same(rule));
+        if let Some((_, rule)) = rules.iter().enumerate().find(is_repeated) {
+            let text = format!("the specified rule \"{rule}\" already exists");
+            return Err(ApiError::new(Exception::PermissionDuplicate, text));
+        }
+    }
+    Ok(((), store(group, view)))
 }
 
-/// DeleteTags, of one security group: all, or those of these keys, if they have the value that is given.
-pub fn remove_tags(id: &str, tags: &[pb::GivenTag], view: &State) -> Accepted<()> {
-    let mut group = tagged(id, view)?.clone();
-    group.tags.retain(|key, value| !is_removed(key, value, tags));
-    Ok(next(group))
+/// UpdateSecurityGroupRuleDescriptionsIngress and UpdateSecurityGroupRuleDescriptionsEgress.
+pub fn set_descriptions(
+    request: &pb::UpdateRuleDescriptionsRequest,
+    direction: Direction,
+    view: &State,
+) -> Accepted<()> {
+    let mut group = known(request.group_id.as_deref(), request.group_name.as_deref(), view)?.into_owned();
+    if request.security_group_rule_descriptions.is_empty() || !request.permissions.is_empty() {
+        for rule in rules(&request.permissions, &group, view)? {
+            let at = position(group.rules_mut(direction), &rule)?;
+            group.rules_mut(direction)[at].description = rule.description;
+        }
+    }
+    for given in &request.security_group_rule_descriptions {
+        let (_, at) = by_id(&group, given.security_group_rule_id(), Some(direction))?;
+        checked_text("rule", given.description())?
+            .clone_into(&mut group.rules_mut(direction)[at].description);
+    }
+    Ok(((), store(group, view)))
+}
+
+/// The group that a request names by id, or by name in the default VPC.
+pub fn known<'a>(
+    id: Option<&str>,
+    name: Option<&str>,
+    view: &'a State,
+) -> Result<Cow<'a, SecurityGroup>, ApiError> {
+    let given = id.or(name).unwrap_or_default();
+    if given.is_empty() {
+        return Err(ApiError::invalid("The request must contain the parameter GroupName or GroupId"));
+    }
+    // A name is no id, and an id no name.
+    let found = view.group_or_default(given);
+    found.filter(|group| given == if id.is_some() { &group.id } else { &group.name }).ok_or_else(|| {
+        ApiError::new(Exception::GroupNotFound, format!("The security group '{given}' does not exist"))
+    })
 }
 
 /// Whether a DeleteTags request with these tags removes this one.
@@ -140,108 +164,115 @@ pub(super) fn is_removed(key: &str, value: &str, tags: &[pb::GivenTag]) -> bool 
     tags.is_empty() || given.any(|tag| tag.value.as_deref().is_none_or(|given| given == value))
 }
 
-/// The security group that can have tags.
-pub fn tagged<'a>(id: &str, view: &'a State) -> Result<&'a SecurityGroup, ApiError> {
-    let group = view.security_group(id).filter(|group| group.id == id);
-    group.ok_or_else(|| {
-        let text = format!(
-            "The ID '{id}' is not valid: EC2 tags are only supported on security groups and launch templates, \
-             and none has this ID"
-        );
-        ApiError::new(Exception::TaggedNotFound, text)
-    })
-}
-
-/// Every rule of a group, with its direction.
-pub fn rules_of(group: &SecurityGroup) -> impl Iterator<Item = (Direction, SecurityGroupRule)> {
-    let ingress = group.ingress.iter().map(|rule| (Direction::Ingress, render(rule)));
-    ingress.chain(group.egress.iter().map(|rule| (Direction::Egress, render(rule))))
-}
-
-/// The id of a rule. It follows from what the rule lets through, so that nothing has to be kept.
-pub fn rule_id(group: &SecurityGroup, direction: Direction, rule: &SecurityGroupRule) -> String {
-    let what = SecurityGroupRule { description: String::new(), ..rule.clone() };
-    let text = format!("{} {direction:?} {what:?}", group.id);
-    let digits = format!("{:032x}", crate::core::arn::fnv128(text.as_bytes()));
-    format!("sgr-{}", &digits[..17])
-}
-
-/// The group that a request names by id or by name.
-pub fn known<'a>(
-    id: Option<&str>,
-    name: Option<&str>,
-    view: &'a State,
-) -> Result<&'a SecurityGroup, ApiError> {
-    let given = id.or(name).unwrap_or_default();
-    if given.is_empty() {
-        return Err(ApiError::invalid("The request must contain the parameter GroupName or GroupId"));
+/// Stores the next generation of a group. The default group gets a record with the first rule that names it.
+pub(super) fn store(group: SecurityGroup, view: &State) -> Command {
+    let put = |group: SecurityGroup| {
+        Command::PutSecurityGroup(Box::new(SecurityGroup { generation: group.generation + 1, ..group }))
+    };
+    let default = SecurityGroup::unchanged_default();
+    let is_named = group.id != default.id && group.named_groups().any(|id| id == default.id);
+    if is_named && view.security_group(DEFAULT_GROUP).is_none() {
+        return Command::Together(vec![put(default), put(group)]);
     }
-    // A name is no id, and an id no name.
-    let is_it = |group: &&SecurityGroup| if id.is_some() { group.id == given } else { group.name == given };
-    view.security_group(given).filter(is_it).ok_or_else(|| {
-        ApiError::new(Exception::GroupNotFound, format!("The security group '{given}' does not exist"))
-    })
+    put(group)
 }
 
-/// A refusal by the name that EC2 has for it.
+/// A group called `default` that a user created before the default VPC had one can still be deleted.
+pub(super) fn check_deletable(group: &SecurityGroup) -> Result<(), ApiError> {
+    if group.name == DEFAULT_GROUP && (group.vpc_id.is_some() || crate::ec2::subnet::is_default(&group.id)) {
+        let text = format!("The default security group {} cannot be deleted.", group.id);
+        return Err(error(Ec2Error::CannotDelete, text));
+    }
+    Ok(())
+}
+
+pub(super) fn check_unused(group: &SecurityGroup, view: &State) -> Result<(), ApiError> {
+    let is_named = |named: &String| *named == group.id || (group.vpc_id.is_none() && *named == group.name);
+    let mut tasks = view.tasks().filter(|task| !task.is_stopped());
+    let mut others = view.security_groups().filter(|other| other.id != group.id);
+    let is_used = tasks.any(|task| task.network.iter().flat_map(|it| &it.security_groups).any(is_named))
+        || others.any(|other| other.named_groups().any(|id| id == group.id))
+        || view.elb().balancers().any(|balancer| balancer.spec.security_groups.iter().any(is_named))
+        || view.vpcs().all::<Endpoint>().any(|(_, endpoint)| endpoint.groups.contains(&group.id));
+    if is_used {
+        let text = format!("resource {} has a dependent object", group.id);
+        return Err(ApiError::new(Exception::DependencyViolation, text));
+    }
+    Ok(())
+}
+
+pub(super) fn addresses(cidr: &str) -> Result<Peer, ApiError> {
+    let peer = cidr.parse().map(Peer::Addresses).ok().or_else(|| cidr.parse().map(Peer::Ipv6).ok());
+    peer.ok_or_else(|| ApiError::invalid(format!("CIDR block {cidr} is malformed")))
+}
+
+/// An error by the name that EC2 has for it.
 fn as_ec2(refusal: ApiError, ours: Exception, theirs: Exception) -> ApiError {
     let exception = if refusal.exception == ours { theirs } else { refusal.exception };
     ApiError { exception, ..refusal }
 }
 
-fn next(group: SecurityGroup) -> ((), Command) {
-    ((), Command::PutSecurityGroup(Box::new(SecurityGroup { generation: group.generation + 1, ..group })))
+fn by_id(
+    group: &SecurityGroup,
+    id: &str,
+    direction: Option<Direction>,
+) -> Result<(Direction, usize), ApiError> {
+    group.find_rule(id).filter(|(of, _)| direction.is_none_or(|direction| direction == *of)).ok_or_else(
+        || {
+            ApiError::new(
+                Exception::RuleNotFound,
+                format!("The security group rule ID '{id}' does not exist"),
+            )
+        },
+    )
 }
 
-fn given_tags(tags: &[pb::GivenTag]) -> Result<BTreeMap<String, String>, ApiError> {
-    tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
+fn position(rules: &[Rule], rule: &Rule) -> Result<usize, ApiError> {
+    rules.iter().position(|known| known.is_same(rule)).ok_or_else(|| {
+        let text = format!("The specified rule \"{rule}\" does not exist in this security group.");
+        ApiError::new(Exception::PermissionNotFound, text)
+    })
 }
 
-/// The rules that permissions mean: each has one range or one group.
-fn rules(request: &pb::ChangeRulesRequest, view: &State) -> Result<Vec<SecurityGroupRule>, ApiError> {
+/// The permissions of a request, with the one that its own members make.
+fn permissions(request: &pb::ChangeRulesRequest) -> Vec<pb::Permission> {
+    let range = |cidr: &String| pb::PermittedRange { cidr_ip: Some(cidr.clone()), description: None };
     let alone = request.protocol.as_ref().map(|protocol| pb::Permission {
         protocol: Some(protocol.clone()),
         from_port: request.from_port,
         to_port: request.to_port,
-        ip_ranges: request
-            .cidr_ip
-            .iter()
-            .map(|cidr| pb::PermittedRange { cidr_ip: Some(cidr.clone()), description: None })
-            .collect(),
+        ip_ranges: request.cidr_ip.iter().map(range).collect(),
         ..pb::Permission::default()
     });
+    request.permissions.iter().cloned().chain(alone).collect()
+}
+
+fn rules(permissions: &[pb::Permission], group: &SecurityGroup, view: &State) -> Result<Vec<Rule>, ApiError> {
     let mut rules = Vec::new();
-    for permission in request.permissions.iter().chain(&alone) {
-        let (rule, before) = (ports(permission)?, rules.len());
-        let ranges = permission.ip_ranges.iter().map(|range| SecurityGroupRule {
-            cidr: range.cidr_ip().to_owned(),
-            description: range.description().to_owned(),
-            ..rule.clone()
-        });
-        rules.extend(ranges);
-        let ranges = permission.ipv6_ranges.iter().map(|range| SecurityGroupRule {
-            cidr: range.cidr_ipv6().to_owned(),
-            description: range.description().to_owned(),
-            ..rule.clone()
-        });
-        rules.extend(ranges);
-        for group in &permission.groups {
-            if let Some(account) = group.user_id.as_deref().filter(|account| *account != view.scope().account)
-            {
-                return Err(ApiError::invalid(format!(
+    for permission in permissions {
+        let rule = traffic(permission.protocol(), permission.from_port, permission.to_port)?;
+        let ipv4 = permission.ip_ranges.iter().map(|it| (addresses(it.cidr_ip()), it.description()));
+        let ipv6 = permission.ipv6_ranges.iter().map(|it| (addresses(it.cidr_ipv6()), it.description()));
+        let lists = permission.prefix_list_ids.iter();
+        let lists = lists.map(|it| (prefix_list(it.prefix_list_id(), view), it.description()));
+        let groups = permission.groups.iter().map(|it| {
+            let peer = match it.user_id.as_deref().filter(|account| *account != view.scope().account) {
+                Some(account) => Err(ApiError::invalid(format!(
                     "Security groups of another account ('{account}') are not supported"
-                )));
-            }
-            let (id, name) = (group.group_id.as_deref(), group.group_name.as_deref());
-            let description = group.description().to_owned();
-            rules.push(SecurityGroupRule {
-                group_id: known(id, name, view)?.id.clone(),
-                description,
-                ..rule.clone()
-            });
+                ))),
+                None => other_group(it.group_id.as_deref(), it.group_name.as_deref(), group, view),
+            };
+            (peer, it.description())
+        });
+        let before = rules.len();
+        for (peer, description) in ipv4.chain(ipv6).chain(lists).chain(groups) {
+            let description = checked_text("rule", description)?.to_owned();
+            rules.push(Rule { peer: peer?, description, ..rule.clone() });
         }
         if rules.len() == before {
-            return Err(ApiError::invalid("A permission needs IpRanges, Ipv6Ranges or Groups"));
+            return Err(ApiError::invalid(
+                "A permission needs IpRanges, Ipv6Ranges, PrefixListIds or Groups",
+            ));
         }
     }
     if rules.is_empty() {
@@ -252,32 +283,60 @@ fn rules(request: &pb::ChangeRulesRequest, view: &State) -> Result<Vec<SecurityG
     Ok(rules)
 }
 
-/// A rule with the protocol and the ports of a permission.
-fn ports(permission: &pb::Permission) -> Result<SecurityGroupRule, ApiError> {
-    let given = permission.protocol().to_ascii_lowercase();
-    let protocol = match given.as_str() {
-        "6" => "tcp",
-        "17" => "udp",
-        "1" => "icmp",
-        "all" => "-1",
-        other => other,
+fn other_group(
+    id: Option<&str>,
+    name: Option<&str>,
+    group: &SecurityGroup,
+    view: &State,
+) -> Result<Peer, ApiError> {
+    let other = known(id, name, view)?;
+    // Groups of the default VPC may be used in any VPC.
+    if other.vpc_id.is_some() && group.vpc_id.is_some() && other.vpc_id != group.vpc_id {
+        let text = format!("The security groups {} and {} belong to different networks.", group.id, other.id);
+        return Err(ApiError::new(Exception::GroupNotFound, text));
+    }
+    Ok(Peer::Group(other.id.clone()))
+}
+
+fn prefix_list(id: &str, view: &State) -> Result<Peer, ApiError> {
+    if GATEWAY_SERVICES.iter().any(|service| prefix_list_id(&service_name(service, view)) == id) {
+        return Ok(Peer::PrefixList(id.to_owned()));
+    }
+    Err(error(Ec2Error::PrefixListNotFound, format!("The prefix list ID '{id:.64}' does not exist")))
+}
+
+/// A rule for this traffic with anybody. For ICMP, the two numbers are the type and the code.
+fn traffic(protocol: &str, from: Option<i32>, to: Option<i32>) -> Result<Rule, ApiError> {
+    let protocol = match protocol.to_ascii_lowercase().as_str() {
+        "6" | "tcp" => Protocol::Tcp,
+        "17" | "udp" => Protocol::Udp,
+        "1" | "icmp" => Protocol::Icmp,
+        "-1" | "all" => Protocol::Any,
+        _ => {
+            return Err(ApiError::invalid(format!(
+                "Invalid protocol {protocol:?}: use tcp, udp, icmp or -1."
+            )));
+        }
     };
-    let (from, to) = (permission.from_port, permission.to_port);
-    let refuse = || {
+    let invalid = || {
         let shown = |port: Option<i32>| port.map_or_else(|| "none".to_owned(), |port| port.to_string());
         ApiError::invalid(format!("Invalid value for portRange: from {} to {}.", shown(from), shown(to)))
     };
-    let (from_port, to_port) = match (protocol, from, to) {
-        // What is said of ports of all protocols means nothing.
-        ("-1", _, _) | ("icmp", None | Some(EVERY_PORT), None | Some(EVERY_PORT)) => (0, 0),
-        ("tcp" | "udp", Some(EVERY_PORT), Some(EVERY_PORT)) => (0, HIGHEST_PORT),
-        (_, Some(from), Some(to)) => {
-            (u32::try_from(from).map_err(|_| refuse())?, u32::try_from(to).map_err(|_| refuse())?)
+    let byte = |number: i32| u8::try_from(number).map_err(|_| invalid());
+    let port = |number: i32| u16::try_from(number).map_err(|_| invalid());
+    let mut rule = Rule { protocol, ..Rule::everything() };
+    match (protocol, from, to) {
+        // Ports mean nothing for all protocols.
+        (Protocol::Any, ..) | (Protocol::Icmp, None | Some(EVERY), None | Some(EVERY)) => {}
+        (Protocol::Icmp, Some(kind), code) => {
+            let code = code.filter(|code| *code != EVERY).map(byte).transpose()?;
+            rule.icmp = Some(Icmp { kind: byte(kind)?, code });
         }
-        _ => return Err(refuse()),
-    };
-    if matches!(protocol, "tcp" | "udp") && to_port == 0 {
-        return Err(refuse());
+        (Protocol::Tcp | Protocol::Udp, Some(EVERY), Some(EVERY)) => rule.ports = Some((0, u16::MAX)),
+        (Protocol::Tcp | Protocol::Udp, Some(from), Some(to)) if from <= to && to != 0 => {
+            rule.ports = Some((port(from)?, port(to)?));
+        }
+        _ => return Err(invalid()),
     }
-    Ok(SecurityGroupRule { protocol: protocol.to_owned(), from_port, to_port, ..Default::default() })
+    Ok(rule)
 }

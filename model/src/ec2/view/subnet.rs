@@ -1,18 +1,78 @@
-//! The placement constraint that the subnets of a task imply.
+//! Where the tasks and machines of a subnet may be.
 
 use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as pb;
 
-use crate::ec2::subnet::zone;
+use crate::autoscaling::GROUP_ATTRIBUTE;
+use crate::ec2::subnet::{is_created, is_default, spare_letter, zone};
+use crate::ec2::vpc::Subnet;
+use crate::ec2::zone::letter;
 use crate::ecs::attribute::AVAILABILITY_ZONE;
+use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::placement::Constraint;
+use crate::state::State;
 
-/// What the subnets of a network ask of the placer; nothing when one of them does not say where it is.
+/// The placement constraint of a task's subnets. Ids from elsewhere imply none, unless a created subnet is among them.
 pub fn constraint(network: Option<&pb::NetworkConfiguration>) -> Option<Constraint> {
     let subnets = &network?.awsvpc_configuration.as_ref()?.subnets;
+    if subnets.iter().any(|id| is_created(id)) {
+        return Some(Constraint::InSubnets(subnets.clone()));
+    }
     let zones: BTreeSet<String> = subnets.iter().map(|id| zone(id)).collect::<Option<_>>()?;
+    (!zones.is_empty()).then(|| Constraint::MemberOf(expression(zones)))
+}
+
+/// The zone of a subnet, by the name that it was created with.
+pub fn zone_name(view: &State, id: &str) -> Option<String> {
+    zone(id)
+        .or_else(|| Some(view.vpcs().get::<Subnet>(id)?.zone.clone()))
+        .or_else(|| Some(format!("{}{}", view.scope().region, spare_letter(id)?)))
+}
+
+/// Whether a subnet is in another VPC than the default one.
+pub fn is_of_created_vpc(view: &State, id: &str) -> bool {
+    view.vpcs().get::<Subnet>(id).is_some_and(|subnet| !is_default(&subnet.vpc_id))
+}
+
+/// Whether a task of this subnet may run on this host.
+///
+/// A subnet whose letter names no zone yet includes all hosts, and a host without a zone is in every created subnet.
+pub fn includes(view: &State, id: &str, host: &ContainerInstance) -> bool {
+    let Some(name) = zone_name(view, id) else { return false };
+    if name == host.zone() || (is_created(id) && host.zone().is_empty()) {
+        return true;
+    }
+    let Some(letter) = letter(&name, &view.scope().region) else { return false };
+    let named = view.vpcs().letters().zone(letter);
+    named.is_none_or(|zone| zone == host.zone() || stands_in(view, host, &name, zone))
+}
+
+/// What [`Constraint::InSubnets`] comes to now, for the explanation of a placement.
+pub fn explain(view: &State, ids: &[String]) -> String {
+    let actual = |name: String| {
+        let letter = letter(&name, &view.scope().region);
+        letter.and_then(|letter| view.vpcs().letters().zone(letter)).map_or(name, str::to_owned)
+    };
+    let zones: BTreeSet<String> = ids.iter().filter_map(|id| zone_name(view, id)).map(actual).collect();
+    if zones.is_empty() {
+        format!("subnet in [{}], which was deleted", ids.join(", "))
+    } else {
+        expression(zones)
+    }
+}
+
+/// Whether a group launched the host for the zone `name`, because its driver does not offer `zone`.
+fn stands_in(view: &State, host: &ContainerInstance, name: &str, zone: &str) -> bool {
+    let group = host.attribute(GROUP_ATTRIBUTE).and_then(|group| view.asg().group(group));
+    let group = group.filter(|group| group.zones.iter().any(|own| own == name));
+    group.and_then(|group| view.asg().drivers.get(&group.driver)).is_some_and(|driver| {
+        let mut offered = driver.shapes.iter().flat_map(|shape| &shape.zones).peekable();
+        offered.peek().is_some() && offered.all(|offered| offered != zone)
+    })
+}
+
+fn expression(zones: BTreeSet<String>) -> String {
     let quoted: Vec<String> = zones.iter().map(|zone| format!("'{zone}'")).collect();
-    let expression = format!("attribute:{AVAILABILITY_ZONE} in [{}]", quoted.join(", "));
-    (!quoted.is_empty()).then_some(Constraint::MemberOf(expression))
+    format!("attribute:{AVAILABILITY_ZONE} in [{}]", quoted.join(", "))
 }

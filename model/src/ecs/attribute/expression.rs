@@ -127,6 +127,10 @@ pub struct ParseError {
 pub trait Instance {
     /// The instance itself.
     fn instance(&self) -> &ContainerInstance;
+    /// The name of its zone in the EC2 API, such as `us-east-1a`.
+    fn zone_alias(&self) -> Option<String> {
+        None
+    }
     /// Whether any task on it is of a group for which `test` is true.
     fn has_group(&self, test: &dyn Fn(&str) -> bool) -> bool;
 }

@@ -345,7 +345,7 @@ pub fn hindrance(service: &Service) -> Option<&'static str> {
         return Some("its first placement strategy is not spread");
     }
     let by_zone = |constraint: &Constraint| match constraint {
-        Constraint::DistinctInstance => false,
+        Constraint::DistinctInstance | Constraint::InSubnets(_) => false,
         Constraint::MemberOf(text) => {
             Expression::parse(text).is_ok_and(|expression| expression.mentions(AVAILABILITY_ZONE))
         }

@@ -8,6 +8,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::core::id::{ClusterName, InstanceId, ServiceName};
+use crate::ec2::network::VPC_CAPABILITY;
+use crate::ec2::view::subnet;
 use crate::ecs::attribute::{CPU_ARCHITECTURE, Expression, expression};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::lease;
@@ -28,6 +30,8 @@ pub struct Conditions<'a> {
     architecture: Option<&'a str>,
     /// As written, and as read; one that cannot be read holds nowhere.
     expressions: Vec<(&'a str, Option<Expression>)>,
+    /// The instance must be in one of them, unless there are none.
+    subnets: &'a [String],
     distinct_instance: bool,
     volumes: Pins,
     needs_fencing: bool,
@@ -61,6 +65,7 @@ impl<'a> Conditions<'a> {
             attributes: &facts.required_attributes,
             architecture: facts.cpu_architecture.as_deref(),
             expressions: Vec::new(),
+            subnets: &[],
             distinct_instance: false,
             volumes: Pins::default(),
             needs_fencing: false,
@@ -68,6 +73,7 @@ impl<'a> Conditions<'a> {
         for constraint in facts.constraints.iter().chain(constraints) {
             match constraint {
                 Constraint::DistinctInstance => conditions.distinct_instance = true,
+                Constraint::InSubnets(subnets) => conditions.subnets = subnets,
                 Constraint::MemberOf(text) => {
                     conditions.expressions.push((text, Expression::parse(text).ok()));
                 }
@@ -129,6 +135,21 @@ impl<'a> Conditions<'a> {
         self.attributes.iter().all(|name| instance.has_attribute(name))
             && self.architecture.is_none_or(|needed| instance.attribute(CPU_ARCHITECTURE) == Some(needed))
             && self.expressions.iter().all(|(_, expression)| holds(expression.as_ref(), &situation))
+            && self.is_in_subnets(&situation)
+            && !self.lacks_vpcs(&situation)
+    }
+
+    /// Whether the task is to be in a created VPC, which the instance's agent is too old to isolate.
+    fn lacks_vpcs(&self, situation: &Situation<'_>) -> bool {
+        !self.subnets.is_empty()
+            && !situation.instance.has_attribute(VPC_CAPABILITY)
+            && (situation.instance.predates_vpcs()
+                || self.subnets.iter().any(|id| subnet::is_of_created_vpc(situation.view, id)))
+    }
+
+    fn is_in_subnets(&self, situation: &Situation<'_>) -> bool {
+        let includes = |id: &String| subnet::includes(situation.view, id, situation.instance);
+        self.subnets.is_empty() || self.subnets.iter().any(includes)
     }
 
     /// Runs the conditions in ECS's order: state and resources first, then constraints.
@@ -178,6 +199,12 @@ impl<'a> Conditions<'a> {
                 refuse(Reason::MemberOf((*text).to_owned()))?;
             }
         }
+        if self.lacks_vpcs(situation) {
+            refuse(Reason::Attribute(VPC_CAPABILITY.to_owned()))?;
+        }
+        if !self.is_in_subnets(situation) {
+            refuse(Reason::MemberOf(subnet::explain(situation.view, self.subnets)))?;
+        }
         if self.distinct_instance && situation.group > 0 {
             refuse(Reason::DistinctInstance)?;
         }
@@ -209,6 +236,11 @@ impl<'a> Situation<'a> {
 impl expression::Instance for Situation<'_> {
     fn instance(&self) -> &ContainerInstance {
         self.instance
+    }
+
+    fn zone_alias(&self) -> Option<String> {
+        let letter = self.view.vpcs().letters().of(self.instance.zone())?;
+        Some(format!("{}{letter}", self.view.scope().region))
     }
 
     fn has_group(&self, test: &dyn Fn(&str) -> bool) -> bool {

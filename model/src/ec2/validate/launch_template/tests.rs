@@ -7,7 +7,8 @@ use super::*;
 use crate::autoscaling::group::TemplateRef;
 use crate::autoscaling::{self, Driver, Group, Shape};
 use crate::ec2::launch_template::{DEFAULT, LATEST};
-use crate::ec2::view::zone;
+use crate::ec2::view::vpc::Catalog;
+use crate::ec2::vpc::Subnet;
 use crate::validate::tests::world::World;
 
 type Data = pb::LaunchTemplateData;
@@ -247,12 +248,14 @@ fn bad_contents_are_rejected_without_quoting_secrets() {
 #[test]
 fn an_empty_fleet_has_zones_and_a_group_does_not_end_them() {
     let mut world = World::new();
-    let names =
-        |world: &World, drivers: &Drivers| Vec::from_iter(zone::names(&world.state, drivers)).join(" ");
+    let names = |world: &World, drivers: &Drivers| {
+        let subnets = Catalog::new(&world.state, drivers, 0).all::<Subnet>();
+        Vec::from_iter(subnets.iter().filter_map(|it| crate::ec2::subnet::zone(&it.id))).join(" ")
+    };
     let region = world.state.scope().region.clone();
     assert_eq!(names(&world, &Drivers::new()), format!("{region}a {region}b {region}c"));
     store(&mut world, Group { template: None, ..group("", "") });
-    assert_eq!(names(&world, &drivers()), format!("rack1 {region}a {region}b {region}c"));
+    assert_eq!(names(&world, &drivers()), format!("rack1 {region}b {region}c"));
     let shapes = vec![Shape { zones: vec!["rack2".to_owned()], ..Shape::default() }];
     let zoned = Drivers::unit("kvm".to_owned(), Arc::new(Driver { shapes, ..Driver::default() }));
     assert_eq!(names(&world, &zoned), "rack1 rack2");

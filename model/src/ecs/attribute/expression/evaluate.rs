@@ -6,6 +6,7 @@
 
 use super::value::{compare_versions, compare_words, version};
 use super::{Comparison, Condition, Instance, Predicate, Subject, Value};
+use crate::ecs::attribute::AVAILABILITY_ZONE;
 
 // === impl Predicate ===
 
@@ -24,7 +25,11 @@ impl Predicate {
                 | Condition::In(_)
                 | Condition::NotIn(_)
                 | Condition::Matches(_)
-                | Condition::NotMatches(_) => self.of_word(instance.attribute(name)),
+                | Condition::NotMatches(_) => {
+                    let alias = (name == AVAILABILITY_ZONE).then(|| of.zone_alias()).flatten();
+                    let named = alias.as_deref().filter(|alias| self.names(alias));
+                    self.of_word(named.or_else(|| instance.attribute(name)))
+                }
             },
             Subject::Ec2InstanceId => self.of_word(instance.spec.ec2_instance_id.as_deref()),
             Subject::AgentVersion => {
@@ -47,6 +52,12 @@ impl Predicate {
             }
             Subject::TaskGroup => self.of_groups(of),
         }
+    }
+
+    /// Whether the condition spells out this word.
+    fn names(&self, word: &str) -> bool {
+        matches!(&self.condition, Condition::Compares(_, Value::Text(value)) if value == word)
+            || matches!(&self.condition, Condition::In(all) | Condition::NotIn(all) if all.iter().any(|it| it == word))
     }
 
     fn of_word(&self, word: Option<&str>) -> bool {

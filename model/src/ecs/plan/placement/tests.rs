@@ -197,6 +197,7 @@ impl Case {
         instance.takes_tasks()
             && tasks.count() < TASKS_PER_INSTANCE
             && self.rules.constraints.iter().all(|constraint| match constraint {
+                Constraint::InSubnets(_) => unreachable!("no case has subnets"),
                 Constraint::DistinctInstance => true,
                 Constraint::MemberOf(text) => {
                     EXPRESSIONS.iter().any(|(known, means)| known == text && means(state, instance))

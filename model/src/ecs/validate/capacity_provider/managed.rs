@@ -15,7 +15,7 @@ use crate::core::arn::uuid;
 use crate::core::enums::member;
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
-use crate::ec2::subnet;
+use crate::ec2::validate::vpc::usage;
 use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::view::capacity_provider::{group_name, group_of};
 use crate::state::State;
@@ -98,7 +98,7 @@ pub(super) fn put_group(
     let template = settings.instance_launch_template.unwrap_or_default();
     let subnets = template.network_configuration.unwrap_or_default().subnets;
     // As for tasks, a subnet that Berth did not create says nothing about zones.
-    match subnets.iter().map(|id| subnet::zone(id)).collect::<Option<BTreeSet<String>>>() {
+    match usage::zones(&Vec::from_iter(subnets.iter().map(String::as_str)), view)? {
         Some(zones) => group.zones = zones.into_iter().collect(),
         None => group.zones = view::zone::defaults(&group, view, drivers),
     }

@@ -20,8 +20,9 @@ pub(super) fn shapes(
     drivers: &Drivers,
 ) -> Result<Vec<String>, ApiError> {
     let driver = driver::select(drivers, Some(&group.driver)).map_err(ApiError::client)?;
+    let zones = view::zone::of_machines(group, view, drivers);
     let is_offered =
-        |shape: &&Shape| shape.zones.is_empty() || shape.zones.iter().any(|it| group.zones.contains(it));
+        |shape: &&Shape| shape.zones.is_empty() || shape.zones.iter().any(|it| zones.contains(it));
     let mut shapes: Vec<&Shape> = driver.shapes.iter().filter(is_offered).collect();
     if let Some(wanted) = requirements {
         let (allowed, excluded) = (&wanted.allowed_instance_types, &wanted.excluded_instance_types);

@@ -1,0 +1,78 @@
+//! Key pairs: the handlers and their messages.
+
+use berth_model::core::error::Exception;
+use berth_model::ec2::validate::vpc::key_pair;
+use berth_model::ec2::vpc::{KeyPair, Kind, Resource};
+use berth_proto::ec2::v1 as pb;
+use berth_proto::ec2::v1::key_pairs_server::KeyPairs;
+use tonic::Request;
+
+use super::render::{tags, text};
+use super::select::{Asked, Listed, select};
+use super::vpc::{edits, named};
+use crate::api::handlers::{Answer, Handlers};
+
+impl KeyPairs for Handlers {
+    edits! {
+        delete_key_pair(DeleteKeyPairRequest) = key_pair::delete;
+    }
+
+    async fn import_key_pair(
+        &self,
+        request: Request<pb::ImportKeyPairRequest>,
+    ) -> Answer<pb::ImportKeyPairResponse> {
+        let imported = self.edit_vpc(request, key_pair::import, |pair, _| pb::ImportKeyPairResponse {
+            key_name: text(&pair.spec.name),
+            key_pair_id: text(&pair.id),
+            tags: tags(&pair.tags),
+        });
+        imported.await
+    }
+
+    async fn describe_key_pairs(
+        &self,
+        request: Request<pb::DescribeKeyPairsRequest>,
+    ) -> Answer<pb::DescribeKeyPairsResponse> {
+        let described = self.read_vpc(request, |request, catalog| {
+            let mut ids = request.key_pair_ids.clone();
+            for name in &request.key_names {
+                ids.push(key_pair::by_name(name, catalog)?.id);
+            }
+            let all =
+                named(&ids, catalog)?.iter().map(|pair| render(pair, request.include_public_key())).collect();
+            let (key_pairs, _) = select(all, &Asked { filters: &request.filters, ..Asked::default() })?;
+            Ok(pb::DescribeKeyPairsResponse { key_pairs })
+        });
+        described.await
+    }
+}
+
+impl Listed for pb::KeyPairInfo {
+    const MISSING: (Exception, &'static str) = (KeyPair::MISSING, KeyPair::TYPE);
+
+    fn id(&self) -> &str {
+        self.key_pair_id()
+    }
+
+    fn tags(&self) -> &[pb::Tag] {
+        &self.tags
+    }
+
+    fn values(&self, filter: &str) -> Option<Vec<&str>> {
+        match filter {
+            "key-name" => Some(vec![self.key_name()]),
+            "key-pair-id" => Some(vec![self.key_pair_id()]),
+            _ => None,
+        }
+    }
+}
+
+fn render(pair: &Resource<KeyPair>, has_key: bool) -> pb::KeyPairInfo {
+    pb::KeyPairInfo {
+        key_name: text(&pair.spec.name),
+        key_pair_id: text(&pair.id),
+        key_type: text(if pair.spec.public_key.starts_with("ssh-rsa") { "rsa" } else { "ed25519" }),
+        public_key: text(&pair.spec.public_key).filter(|_| has_key),
+        tags: tags(&pair.tags),
+    }
+}

@@ -1,0 +1,191 @@
+//! What each operation on VPCs and their resources needs of its caller.
+
+use berth_model::ec2::vpc::{
+    Acl, Address, Endpoint, InternetGateway, KeyPair, Kind, NatGateway, RouteTable, Subnet, Vpc,
+};
+use berth_model::state::State;
+use berth_proto::ec2::v1 as pb;
+
+use crate::api::authorization::resources::arn;
+use crate::api::authorization::{Needs, Operations, Resource, declare};
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.any_resource(&[
+        "CreateDefaultVpc",
+        "CreateDefaultSubnet",
+        "DescribeNetworkAcls",
+        "DescribeDhcpOptions",
+        "DescribeInternetGateways",
+        "DescribeNatGateways",
+        "DescribeVpnGateways",
+        "DescribeAddresses",
+        "DescribeAddressesAttribute",
+        "DescribeKeyPairs",
+        "DescribeVpcEndpoints",
+        "DescribeVpcEndpointServices",
+        "DescribePrefixLists",
+        // It changes nothing.
+        "DisassociateAddress",
+    ]);
+    vpcs(operations);
+    routes(operations);
+    gateways(operations);
+    acls(operations);
+    endpoints(operations);
+}
+
+/// A resource by its type and id, with its tags.
+pub(super) fn resource(kind: &str, id: &str, view: &State) -> Resource {
+    let tags = view.vpcs().resource(id).into_iter().flat_map(|resource| &resource.tags);
+    Resource::new(arn("ec2", format_args!("{kind}/{id}"), view)).tags(tags)
+}
+
+pub(super) fn requested_tags(specifications: &[pb::TagSpecification], needs: &mut Needs<'_>) {
+    let tags = specifications.iter().flat_map(|specification| &specification.tags);
+    needs.request_tags(tags.map(|tag| (tag.key(), tag.value())));
+}
+
+fn vpcs(operations: &mut Operations) {
+    declare!(operations, CreateVpcRequest, |request, needs| new::<Vpc>(&request.tag_specifications, needs));
+    declare!(
+        operations,
+        DeleteVpcRequest
+            | DescribeVpcAttributeRequest
+            | ModifyVpcAttributeRequest
+            | AssociateVpcCidrBlockRequest,
+        |request, needs| on::<Vpc>(request.vpc_id(), needs)
+    );
+    declare!(operations, DisassociateVpcCidrBlockRequest, |request, needs| {
+        on_match(|vpc: &Vpc| vpc.cidrs.iter().any(|(id, _)| id == request.association_id()), needs);
+    });
+    declare!(operations, CreateSubnetRequest, |request, needs| {
+        new::<Subnet>(&request.tag_specifications, needs);
+        on::<Vpc>(request.vpc_id(), needs);
+    });
+    declare!(operations, DeleteSubnetRequest | ModifySubnetAttributeRequest, |request, needs| {
+        on::<Subnet>(request.subnet_id(), needs);
+    });
+}
+
+fn routes(operations: &mut Operations) {
+    declare!(operations, CreateRouteTableRequest, |request, needs| {
+        new::<RouteTable>(&request.tag_specifications, needs);
+        on::<Vpc>(request.vpc_id(), needs);
+    });
+    declare!(
+        operations,
+        DeleteRouteTableRequest | CreateRouteRequest | DeleteRouteRequest,
+        |request, needs| {
+            on::<RouteTable>(request.route_table_id(), needs);
+        }
+    );
+    operations.add::<pb::CreateRouteRequest>("ReplaceRoute", |request, needs| {
+        on::<RouteTable>(request.route_table_id(), needs);
+    });
+    declare!(operations, AssociateRouteTableRequest, |request, needs| {
+        on::<RouteTable>(request.route_table_id(), needs);
+        on::<Subnet>(request.subnet_id(), needs);
+    });
+    declare!(operations, DisassociateRouteTableRequest, |request, needs| {
+        association(request.association_id(), needs);
+    });
+    declare!(operations, ReplaceRouteTableAssociationRequest, |request, needs| {
+        on::<RouteTable>(request.route_table_id(), needs);
+        association(request.association_id(), needs);
+    });
+}
+
+fn gateways(operations: &mut Operations) {
+    declare!(operations, CreateInternetGatewayRequest, |request, needs| {
+        new::<InternetGateway>(&request.tag_specifications, needs);
+    });
+    declare!(operations, DeleteInternetGatewayRequest, |request, needs| {
+        on::<InternetGateway>(request.internet_gateway_id(), needs);
+    });
+    for name in ["AttachInternetGateway", "DetachInternetGateway"] {
+        operations.add::<pb::AttachInternetGatewayRequest>(name, |request, needs| {
+            on::<InternetGateway>(request.internet_gateway_id(), needs);
+            on::<Vpc>(request.vpc_id(), needs);
+        });
+    }
+    declare!(operations, CreateNatGatewayRequest, |request, needs| {
+        new::<NatGateway>(&request.tag_specifications, needs);
+        on::<Subnet>(request.subnet_id(), needs);
+        request.allocation_id.iter().for_each(|id| on::<Address>(id, needs));
+    });
+    declare!(operations, DeleteNatGatewayRequest, |request, needs| {
+        on::<NatGateway>(request.nat_gateway_id(), needs);
+    });
+    declare!(operations, ImportKeyPairRequest, |request, needs| {
+        new::<KeyPair>(&request.tag_specifications, needs);
+    });
+    declare!(operations, DeleteKeyPairRequest, |request, needs| match request.key_pair_id() {
+        "" => on_match(|pair: &KeyPair| pair.name == request.key_name(), needs),
+        id => on::<KeyPair>(id, needs),
+    });
+    declare!(operations, AllocateAddressRequest, |request, needs| {
+        new::<Address>(&request.tag_specifications, needs);
+    });
+    declare!(operations, ReleaseAddressRequest, |request, needs| match request.allocation_id() {
+        "" => on_match(|address: &Address| request.public_ip().parse() == Ok(address.ip), needs),
+        id => on::<Address>(id, needs),
+    });
+}
+
+fn acls(operations: &mut Operations) {
+    declare!(operations, CreateNetworkAclRequest, |request, needs| {
+        new::<Acl>(&request.tag_specifications, needs);
+        on::<Vpc>(request.vpc_id(), needs);
+    });
+    declare!(
+        operations,
+        DeleteNetworkAclRequest | CreateNetworkAclEntryRequest | DeleteNetworkAclEntryRequest,
+        |request, needs| on::<Acl>(request.network_acl_id(), needs)
+    );
+    operations.add::<pb::CreateNetworkAclEntryRequest>("ReplaceNetworkAclEntry", |request, needs| {
+        on::<Acl>(request.network_acl_id(), needs);
+    });
+    declare!(operations, ReplaceNetworkAclAssociationRequest, |request, needs| {
+        on::<Acl>(request.network_acl_id(), needs);
+        on_match(|subnet: &Subnet| subnet.acl.id == request.association_id(), needs);
+    });
+}
+
+fn endpoints(operations: &mut Operations) {
+    declare!(operations, CreateVpcEndpointRequest, |request, needs| {
+        new::<Endpoint>(&request.tag_specifications, needs);
+        on::<Vpc>(request.vpc_id(), needs);
+    });
+    declare!(operations, ModifyVpcEndpointRequest, |request, needs| {
+        on::<Endpoint>(request.vpc_endpoint_id(), needs);
+    });
+    declare!(operations, DeleteVpcEndpointsRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.vpc_endpoint_ids, |id| resource(Endpoint::TYPE, id, view));
+    });
+}
+
+fn on<T: Kind>(id: &str, needs: &mut Needs<'_>) {
+    needs.on(resource(T::TYPE, id, needs.view));
+}
+
+/// The id in the ARN is `*` if no record matches.
+fn on_match<T: Kind>(is_meant: impl Fn(&T) -> bool, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    on::<T>(view.vpcs().all::<T>().find(|(_, spec)| is_meant(spec)).map_or("*", |(id, _)| id), needs);
+}
+
+fn new<T: Kind>(tags: &[pb::TagSpecification], needs: &mut Needs<'_>) {
+    requested_tags(tags, needs);
+    on::<T>("*", needs);
+}
+
+/// The route table of an association, and its subnet if it has one.
+fn association(id: &str, needs: &mut Needs<'_>) {
+    let view = needs.view;
+    let of_subnets = view.vpcs().all::<Subnet>().filter_map(|(id, it)| Some((Some(id), it.table.as_ref()?)));
+    let of_vpcs = view.vpcs().all::<Vpc>().map(|(_, vpc)| (None, &vpc.main_table));
+    let found = of_subnets.chain(of_vpcs).find(|(_, association)| association.id == id);
+    on::<RouteTable>(found.map_or("*", |(_, association)| &association.target), needs);
+    found.and_then(|(subnet, _)| subnet).into_iter().for_each(|id| on::<Subnet>(id, needs));
+}

@@ -1,0 +1,140 @@
+//! Route tables, gateways and elastic IP addresses as messages.
+
+use std::collections::BTreeMap;
+
+use berth_model::ec2::validate::vpc::endpoint::prefix_list_id;
+use berth_model::ec2::validate::vpc::gateway::{association_id, user_of};
+use berth_model::ec2::view::vpc::{Catalog, is_active};
+use berth_model::ec2::vpc::{
+    Address, Cidr, Endpoint, InternetGateway, NatGateway, Range, Resource, Route, RouteTable, Subnet, Vpc,
+};
+use berth_model::state::State;
+use berth_proto::ec2::v1 as pb;
+
+use super::vpc::{cidrs, state};
+use super::{tags, text};
+
+pub(crate) fn tables(
+    all: &[Resource<RouteTable>],
+    catalog: &Catalog<'_>,
+    range: Cidr,
+) -> Vec<pb::RouteTable> {
+    let view = catalog.view;
+    let vpcs: BTreeMap<String, Vpc> =
+        catalog.all::<Vpc>().into_iter().map(|vpc| (vpc.id, vpc.spec)).collect();
+    let of_vpcs = vpcs.values().map(|vpc| (None, &vpc.main_table));
+    let of_subnets = view.vpcs().all::<Subnet>().filter_map(|(id, it)| Some((text(id), it.table.as_ref()?)));
+    let mut associations: BTreeMap<&str, Vec<pb::RouteTableAssociation>> = BTreeMap::new();
+    for (subnet_id, association) in of_vpcs.chain(of_subnets) {
+        associations.entry(&association.target).or_default().push(pb::RouteTableAssociation {
+            association_id: text(&association.id),
+            route_table_id: text(&association.target),
+            is_main: Some(subnet_id.is_none()),
+            subnet_id,
+            association_state: state("associated"),
+        });
+    }
+    let mut of_endpoints: BTreeMap<&str, Vec<pb::Route>> = BTreeMap::new();
+    for (id, endpoint) in view.vpcs().all::<Endpoint>() {
+        let list = Some(prefix_list_id(&endpoint.service_name));
+        let route = pb::Route { destination_prefix_list_id: list, ..through(id) };
+        endpoint.tables.iter().for_each(|table| of_endpoints.entry(table).or_default().push(route.clone()));
+    }
+    let table = |table: &Resource<RouteTable>| {
+        let vpc_id = &table.spec.vpc_id;
+        let local =
+            vpcs.get(vpc_id).into_iter().flat_map(|vpc| cidrs(vpc, view, range)).map(|(_, cidr)| pb::Route {
+                destination: Some(cidr.to_string()),
+                origin: text("CreateRouteTable"),
+                ..through("local")
+            });
+        let own = table.spec.routes.iter().map(|it| route(it, vpc_id, view));
+        pb::RouteTable {
+            route_table_id: text(&table.id),
+            vpc_id: text(vpc_id),
+            owner_id: text(&view.scope().account),
+            routes: local
+                .chain(own)
+                .chain(of_endpoints.remove(table.id.as_str()).unwrap_or_default())
+                .collect(),
+            associations: associations.remove(table.id.as_str()).unwrap_or_default(),
+            tags: tags(&table.tags),
+        }
+    };
+    all.iter().map(table).collect()
+}
+
+pub(crate) fn internet_gateway(gateway: &Resource<InternetGateway>, view: &State) -> pb::InternetGateway {
+    let attachment =
+        |id: &String| pb::InternetGatewayAttachment { vpc_id: text(id), state: text("available") };
+    pb::InternetGateway {
+        internet_gateway_id: text(&gateway.id),
+        owner_id: text(&view.scope().account),
+        attachments: gateway.spec.vpc_id.iter().map(attachment).collect(),
+        tags: tags(&gateway.tags),
+    }
+}
+
+pub(crate) fn nat_gateway(gateway: &Resource<NatGateway>, view: &State) -> pb::NatGateway {
+    let spec = &gateway.spec;
+    let public = spec.allocation_id.as_deref().and_then(|id| view.vpcs().get::<Address>(id));
+    pb::NatGateway {
+        nat_gateway_id: text(&gateway.id),
+        vpc_id: text(&spec.vpc_id),
+        subnet_id: text(&spec.subnet_id),
+        state: text("available"),
+        connectivity_type: text(if spec.allocation_id.is_some() { "public" } else { "private" }),
+        availability_mode: text("zonal"),
+        create_time: Some(spec.created_at.to_message()),
+        nat_gateway_addresses: vec![pb::NatGatewayAddress {
+            allocation_id: spec.allocation_id.clone(),
+            association_id: public.map(|_| association_id(&gateway.id)),
+            network_interface_id: None,
+            private_ip: spec.private_ip.map(|ip| ip.to_string()),
+            public_ip: public.map(|address| address.ip.to_string()),
+            is_primary: Some(true),
+            status: text("succeeded"),
+        }],
+        tags: tags(&gateway.tags),
+    }
+}
+
+pub(crate) fn address(address: &Resource<Address>, catalog: &Catalog<'_>) -> pb::Address {
+    let user = user_of(&address.id, catalog);
+    let private_ip = user.and_then(|id| catalog.view.vpcs().get::<NatGateway>(id)?.private_ip);
+    pb::Address {
+        allocation_id: text(&address.id),
+        public_ip: Some(address.spec.ip.to_string()),
+        domain: text("vpc"),
+        public_ipv4_pool: text("amazon"),
+        network_border_group: text(&catalog.view.scope().region),
+        association_id: user.map(association_id),
+        network_interface_id: None,
+        private_ip_address: private_ip.map(|ip| ip.to_string()),
+        tags: tags(&address.tags),
+    }
+}
+
+fn route(route: &Route, vpc_id: &str, view: &State) -> pb::Route {
+    let mut message = through(&route.gateway);
+    match route.destination {
+        Range::V4(cidr) => message.destination = Some(cidr.to_string()),
+        Range::V6(cidr) => message.destination_ipv6_cidr_block = Some(cidr.to_string()),
+    }
+    if !is_active(view, vpc_id, &route.gateway) {
+        message.state = text("blackhole");
+    }
+    message
+}
+
+/// An active route without a destination.
+fn through(gateway: &str) -> pb::Route {
+    let is_nat = gateway.starts_with("nat-");
+    pb::Route {
+        gateway_id: text(gateway).filter(|_| !is_nat),
+        nat_gateway_id: text(gateway).filter(|_| is_nat),
+        state: text("active"),
+        origin: text("CreateRoute"),
+        ..pb::Route::default()
+    }
+}

@@ -1,0 +1,206 @@
+//! VPCs, subnets and network ACLs: the handlers, and what the handlers of all VPC resources share.
+
+use std::collections::BTreeSet;
+
+use berth_model::core::error::{ApiError, Ec2Error};
+use berth_model::ec2::validate::vpc::{self as validate, acl, subnet};
+use berth_model::ec2::view::vpc::Catalog;
+use berth_model::ec2::vpc::{Cidr, Kind, Resource, Vpc};
+use berth_model::state::State;
+use berth_model::validate::{Admission, Decided};
+use berth_proto::ec2::v1 as pb;
+use berth_proto::ec2::v1::vpcs_server::Vpcs;
+use tonic::Request;
+
+use super::render::vpc as render;
+use super::select::{page, select};
+use crate::api::handlers::{Answer, Handlers, InCluster};
+
+/// Defines handlers whose response says only that they succeeded.
+macro_rules! edits {
+    ($($name:ident($request:ident) = $validate:expr;)+) => {
+        $(async fn $name(&self, request: Request<pb::$request>) -> Answer<pb::DoneResponse> {
+            self.edit_vpc(request, $validate, |(), _| pb::DoneResponse { is_done: Some(true) }).await
+        })+
+    };
+}
+pub(super) use edits;
+
+/// The resources with these ids, or all if there are none.
+pub(super) fn named<T: Kind>(ids: &[String], catalog: &Catalog<'_>) -> Result<Vec<Resource<T>>, ApiError> {
+    if ids.is_empty() {
+        return Ok(catalog.all());
+    }
+    BTreeSet::from_iter(ids).into_iter().map(|id| catalog.get(id)).collect()
+}
+
+impl Vpcs for Handlers {
+    edits! {
+        delete_vpc(DeleteVpcRequest) = validate::delete;
+        modify_vpc_attribute(ModifyVpcAttributeRequest) = validate::modify;
+        delete_subnet(DeleteSubnetRequest) = subnet::delete;
+        modify_subnet_attribute(ModifySubnetAttributeRequest) = subnet::modify;
+        delete_network_acl(DeleteNetworkAclRequest) = acl::delete;
+        create_network_acl_entry(CreateNetworkAclEntryRequest) = acl::create_entry;
+        replace_network_acl_entry(CreateNetworkAclEntryRequest) = acl::replace_entry;
+        delete_network_acl_entry(DeleteNetworkAclEntryRequest) = acl::delete_entry;
+    }
+
+    async fn create_vpc(&self, request: Request<pb::CreateVpcRequest>) -> Answer<pb::CreateVpcResponse> {
+        let answer = self.edit_vpc(request, validate::create, |vpc, catalog| pb::CreateVpcResponse {
+            vpc: Some(render::vpc(&vpc, catalog.view, self.task_range())),
+        });
+        answer.await
+    }
+
+    async fn create_default_vpc(
+        &self,
+        request: Request<pb::CreateDefaultVpcRequest>,
+    ) -> Answer<pb::CreateVpcResponse> {
+        let exists =
+            ApiError::new(Ec2Error::DefaultVpcExists.into(), "Every region always has a default VPC.");
+        self.read(request, |_, _| Err(exists)).await
+    }
+
+    async fn describe_vpc_attribute(
+        &self,
+        request: Request<pb::DescribeVpcAttributeRequest>,
+    ) -> Answer<pb::DescribeVpcAttributeResponse> {
+        let answer = self.read_vpc(request, |request, catalog| {
+            let vpc = catalog.get::<Vpc>(request.vpc_id())?;
+            let mut response =
+                pb::DescribeVpcAttributeResponse { vpc_id: Some(vpc.id), ..Default::default() };
+            let (member, value) = match request.attribute() {
+                "enableDnsSupport" => (&mut response.enable_dns_support, vpc.spec.dns_support),
+                "enableDnsHostnames" => (&mut response.enable_dns_hostnames, vpc.spec.dns_hostnames),
+                "enableNetworkAddressUsageMetrics" => {
+                    (&mut response.enable_network_address_usage_metrics, vpc.spec.usage_metrics)
+                }
+                other => return Err(ApiError::invalid(format!("A VPC has no attribute '{other:.64}'."))),
+            };
+            *member = Some(pb::AttributeBooleanValue { value: Some(value) });
+            Ok(response)
+        });
+        answer.await
+    }
+
+    async fn associate_vpc_cidr_block(
+        &self,
+        request: Request<pb::AssociateVpcCidrBlockRequest>,
+    ) -> Answer<pb::AssociateVpcCidrBlockResponse> {
+        self.edit_vpc(request, validate::associate_cidr, |block, _| cidr_block(block, "associated")).await
+    }
+
+    async fn disassociate_vpc_cidr_block(
+        &self,
+        request: Request<pb::DisassociateVpcCidrBlockRequest>,
+    ) -> Answer<pb::AssociateVpcCidrBlockResponse> {
+        self.edit_vpc(request, validate::disassociate_cidr, |block, _| cidr_block(block, "disassociated"))
+            .await
+    }
+
+    async fn create_subnet(
+        &self,
+        request: Request<pb::CreateSubnetRequest>,
+    ) -> Answer<pb::CreateSubnetResponse> {
+        let answer = self.edit_vpc(request, subnet::create, |subnet, catalog| pb::CreateSubnetResponse {
+            subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)),
+        });
+        answer.await
+    }
+
+    async fn create_default_subnet(
+        &self,
+        request: Request<pb::CreateDefaultSubnetRequest>,
+    ) -> Answer<pb::CreateSubnetResponse> {
+        let answer = self.edit_vpc(request, subnet::create_default, |subnet, catalog| {
+            pb::CreateSubnetResponse { subnet: Some(render::subnet(&subnet, catalog, self.task_range(), 0)) }
+        });
+        answer.await
+    }
+
+    async fn create_network_acl(
+        &self,
+        request: Request<pb::CreateNetworkAclRequest>,
+    ) -> Answer<pb::CreateNetworkAclResponse> {
+        let answer = self.edit_vpc(request, acl::create, |acl, catalog| pb::CreateNetworkAclResponse {
+            client_token: acl.client_token.clone(),
+            network_acl: render::acls(&[acl], catalog).pop(),
+        });
+        answer.await
+    }
+
+    async fn describe_network_acls(
+        &self,
+        request: Request<pb::DescribeNetworkAclsRequest>,
+    ) -> Answer<pb::DescribeNetworkAclsResponse> {
+        let answer = self.read_vpc(request, |request, catalog| {
+            let all = render::acls(&named(&request.network_acl_ids, catalog)?, catalog);
+            let (network_acls, next_token) = select(all, &page!(request))?;
+            Ok(pb::DescribeNetworkAclsResponse { network_acls, next_token })
+        });
+        answer.await
+    }
+
+    async fn replace_network_acl_association(
+        &self,
+        request: Request<pb::ReplaceNetworkAclAssociationRequest>,
+    ) -> Answer<pb::ReplaceNetworkAclAssociationResponse> {
+        let answer = self.edit_vpc(request, acl::replace_association, |id, _| {
+            pb::ReplaceNetworkAclAssociationResponse { new_association_id: Some(id) }
+        });
+        answer.await
+    }
+
+    async fn describe_dhcp_options(
+        &self,
+        request: Request<pb::DescribeDhcpOptionsRequest>,
+    ) -> Answer<pb::DescribeDhcpOptionsResponse> {
+        let answer = self.read(request, |request, view| {
+            let asked = page!(request, &request.dhcp_options_ids);
+            let (dhcp_options, next_token) = select(vec![render::dhcp_options(view)], &asked)?;
+            Ok(pb::DescribeDhcpOptionsResponse { dhcp_options, next_token })
+        });
+        answer.await
+    }
+}
+
+// === impl Handlers ===
+
+impl Handlers {
+    /// The range of the default VPC.
+    pub(super) fn task_range(&self) -> Cidr {
+        self.shared().parts.addressing.range
+    }
+
+    /// As [`Self::read`], with the resources of the default VPC.
+    pub(super) async fn read_vpc<Q: InCluster, A>(
+        &self,
+        request: Request<Q>,
+        answer: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError>,
+    ) -> Answer<A> {
+        self.read(request, |request, view| answer(request, &self.vpc_catalog(view))).await
+    }
+
+    /// As [`Self::decide`], with the resources of the default VPC.
+    pub(super) async fn edit_vpc<Q: InCluster, T: Send, A>(
+        &self,
+        request: Request<Q>,
+        validate: fn(&Q, &Catalog<'_>, &mut Admission) -> Decided<T>,
+        answer: impl FnOnce(T, &Catalog<'_>) -> A,
+    ) -> Answer<A> {
+        let validate = |request: &Q, view: &State, admission: &mut Admission| {
+            validate(request, &self.vpc_catalog(view), admission)
+        };
+        self.decide(request, validate, |done| Ok(answer(done.subject, &self.vpc_catalog(&done.view)))).await
+    }
+
+    fn vpc_catalog<'a>(&self, view: &'a State) -> Catalog<'a> {
+        Catalog::new(view, &self.drivers(), self.shared().parts.consensus.view().level())
+    }
+}
+
+fn cidr_block((vpc_id, id, cidr): (String, String, Cidr), state: &str) -> pb::AssociateVpcCidrBlockResponse {
+    let cidr_block_association = Some(render::cidr_association(&id, cidr, state));
+    pb::AssociateVpcCidrBlockResponse { vpc_id: Some(vpc_id), cidr_block_association }
+}

@@ -1,0 +1,67 @@
+//! VPCs and their resources.
+//!
+//! Requests run in parallel, so what validation saw is checked again here. A failed check is `Stale`: the handler then
+//! validates on the newer state, which finds the proper error.
+
+use std::sync::Arc;
+
+use crate::apply::{APPLIED, Context};
+use crate::change::Change;
+use crate::command::{Rejection, Reply};
+use crate::ec2::view::vpc::{dependent, subnet};
+use crate::ec2::view::zone::Zones;
+use crate::ec2::vpc::{Command, Resource, Spec, Subnet, Vpc};
+use crate::state::State;
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    let mut next = context.state.clone();
+    for resource in &command.put {
+        let current = next.vpcs.resource(&resource.id).map_or(0, |known| known.generation);
+        if resource.generation != current {
+            return Err(Rejection::Stale { seen: resource.generation, current });
+        }
+        let stored = Resource { generation: current + 1, ..resource.clone() };
+        next.vpcs.resources.insert(resource.id.clone(), Arc::new(stored));
+    }
+    let is_needed = |id: &String| dependent(&next, id, &command.delete).is_some();
+    let is_raced = command.delete.iter().any(|id| next.vpcs.resource(id).is_none() || is_needed(id));
+    if is_raced || !command.put.iter().all(|resource| is_consistent(&next, resource)) {
+        return Err(Rejection::Stale { seen: 0, current: 1 });
+    }
+    for id in &command.delete {
+        next.vpcs.resources.remove(id);
+    }
+    next.vpcs.letters.assign(&command.zones, &next.scope.region);
+    context.state.vpcs = next.vpcs;
+    context.changed(Change::Vpc);
+    APPLIED
+}
+
+/// Records the letter of a host's zone. Older controllers do not, so this begins with the first VPC command.
+pub(crate) fn name_zone(context: &mut Context<'_>, zone: &str) {
+    let state = &*context.state;
+    if state.vpcs.is_empty() || zone.is_empty() || state.vpcs.letters.of(zone).is_some() {
+        return;
+    }
+    let letters = Zones::new(state, &state.asg().drivers).letters().clone();
+    if letters != state.vpcs.letters {
+        context.state.vpcs.letters = letters;
+        context.changed(Change::Vpc);
+    }
+}
+
+fn is_consistent(state: &State, resource: &Resource) -> bool {
+    let exists = |id: &&str| {
+        state.vpcs.resource(id).is_some() || crate::ec2::subnet::is_default(id) || subnet(state, id).is_some()
+    };
+    let is_inside = |vpc_id: &str, vpc: &Vpc| {
+        let mut subnets = state.vpcs.all::<Subnet>().filter(|(_, it)| it.vpc_id == vpc_id);
+        vpc.cidrs.is_empty()
+            || subnets
+                .all(|(_, it)| it.cidr.is_none_or(|own| vpc.cidrs.iter().any(|(_, cidr)| cidr.holds(own))))
+    };
+    let vpc_id = if let Spec::Subnet(subnet) = &resource.spec { &subnet.vpc_id } else { &resource.id };
+    resource.spec.references().iter().all(exists)
+        && !state.vpcs.resources().any(|other| other.conflicts_with(resource))
+        && state.vpcs.get::<Vpc>(vpc_id).is_none_or(|vpc| is_inside(vpc_id, vpc))
+}

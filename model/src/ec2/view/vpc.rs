@@ -1,0 +1,151 @@
+//! Queries on VPCs and subnets for other services. None of them scans hosts or tasks.
+
+use crate::ec2::security_group::DEFAULT_GROUP;
+use crate::ec2::vpc::{Acl, Cidr, InternetGateway, NatGateway, Range, RouteTable, Subnet, Tables, Vpc};
+use crate::ec2::{subnet as ids, zone};
+use crate::state::State;
+
+mod catalog;
+mod dependents;
+
+pub use catalog::Catalog;
+pub(crate) use dependents::dependent;
+
+/// A subnet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubnetInfo {
+    /// Its id.
+    pub id: String,
+    /// Its VPC.
+    pub vpc_id: String,
+    /// Whether that is the default VPC.
+    pub is_default_vpc: bool,
+    /// None for the default subnet of a zone.
+    pub cidr: Option<Cidr>,
+    /// Its zone as hosts call it. Empty while the region has fewer zones than its letter needs.
+    pub zone: String,
+    /// Its zone as it was given, such as `us-east-1a`.
+    pub zone_name: String,
+    /// Whether it has an active default route, and a network ACL that allows traffic.
+    pub has_way_out: bool,
+}
+
+/// A VPC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VpcInfo {
+    /// Its id.
+    pub id: String,
+    /// Whether it is the default VPC.
+    pub is_default: bool,
+    /// The primary one first. Empty for the default VPC, whose range is a setting of the controllers.
+    pub cidrs: Vec<Cidr>,
+}
+
+/// The id of the region's default VPC.
+pub fn default_vpc_id(view: &State) -> String {
+    default_id("vpc", view)
+}
+
+/// The id of the default VPC's own resource with this prefix.
+pub fn default_id(prefix: &str, view: &State) -> String {
+    ids::id(prefix, &view.scope().region)
+}
+
+/// A VPC that exists.
+pub fn vpc(view: &State, id: &str) -> Option<VpcInfo> {
+    let is_default = id == default_vpc_id(view);
+    let stored = view.vpcs().get::<Vpc>(id);
+    let cidrs = stored.into_iter().flat_map(|vpc| &vpc.cidrs).map(|(_, cidr)| *cidr).collect();
+    (is_default || stored.is_some()).then(|| VpcInfo { id: id.to_owned(), is_default, cidrs })
+}
+
+/// A subnet that exists. An id from elsewhere names none.
+pub fn subnet(view: &State, id: &str) -> Option<SubnetInfo> {
+    let (region, letters) = (&view.scope().region, view.vpcs().letters());
+    let stored = view.vpcs().get::<Subnet>(id);
+    let own_zone = ids::zone(id);
+    let zone_name = match (stored, &own_zone) {
+        (Some(stored), _) => stored.zone.clone(),
+        (None, Some(zone)) => letters.of(zone).map_or_else(|| zone.clone(), |it| format!("{region}{it}")),
+        (None, None) => format!("{region}{}", ids::spare_letter(id)?),
+    };
+    let zone = own_zone.unwrap_or_else(|| match zone::letter(&zone_name, region) {
+        Some(letter) => letters.zone(letter).unwrap_or_default().to_owned(),
+        None => zone_name.clone(),
+    });
+    let default = default_vpc_id(view);
+    let vpc_id = stored.map_or(&default, |stored| &stored.vpc_id).clone();
+    Some(SubnetInfo {
+        id: id.to_owned(),
+        has_way_out: has_way_out(view, &vpc_id, stored),
+        is_default_vpc: vpc_id == default,
+        vpc_id,
+        cidr: stored.and_then(|stored| stored.cidr),
+        zone,
+        zone_name,
+    })
+}
+
+/// The subnets that were created in a VPC, by id. Default subnets are not among them.
+pub fn subnets_in(view: &State, vpc_id: &str) -> Vec<SubnetInfo> {
+    let created = view.vpcs().all::<Subnet>().filter(|(_, it)| it.vpc_id == vpc_id && it.cidr.is_some());
+    created.filter_map(|(id, _)| subnet(view, id)).collect()
+}
+
+/// The VPC of the first of these subnets that exists, or else the default VPC.
+pub fn vpc_of_subnets<'a>(view: &State, ids: impl IntoIterator<Item = &'a str>) -> String {
+    let stored = ids.into_iter().find_map(|id| view.vpcs().get::<Subnet>(id));
+    stored.map_or_else(|| default_vpc_id(view), |subnet| subnet.vpc_id.clone())
+}
+
+/// The VPC of a security group that exists.
+pub fn group_vpc(view: &State, security_group_id: &str) -> Option<String> {
+    let group = view.group_or_default(security_group_id)?;
+    Some(group.vpc_id.clone().unwrap_or_else(|| default_vpc_id(view)))
+}
+
+/// The id of a VPC's default security group. That of the default VPC has no record until it is changed.
+pub fn default_group(view: &State, vpc_id: &str) -> String {
+    match view.vpcs().get::<Vpc>(vpc_id).filter(|vpc| !vpc.cidrs.is_empty()) {
+        Some(vpc) => vpc.default_group.clone(),
+        None => {
+            let stored = view.security_group(DEFAULT_GROUP).map(|group| group.id.clone());
+            stored.unwrap_or_else(|| ids::id("sg", DEFAULT_GROUP))
+        }
+    }
+}
+
+/// Whether a route of this VPC to this gateway is active.
+pub fn is_active(view: &State, vpc_id: &str, gateway: &str) -> bool {
+    let tables = view.vpcs();
+    match (tables.get::<InternetGateway>(gateway), tables.get::<NatGateway>(gateway)) {
+        (Some(gateway), _) => gateway.vpc_id.as_deref() == Some(vpc_id),
+        (_, Some(gateway)) => gateway.vpc_id == vpc_id,
+        (None, None) => gateway == default_id("igw", view) && vpc_id == default_vpc_id(view),
+    }
+}
+
+// === impl State ===
+
+impl State {
+    /// The records of VPCs and their resources.
+    pub fn vpcs(&self) -> &Tables {
+        &self.vpcs
+    }
+}
+
+/// What has no record is of the default VPC and unchanged, and so allows everything.
+fn has_way_out(view: &State, vpc_id: &str, subnet: Option<&Subnet>) -> bool {
+    let tables = view.vpcs();
+    let own = subnet.and_then(|subnet| subnet.table.as_ref());
+    let table = own.or_else(|| Some(&tables.get::<Vpc>(vpc_id)?.main_table));
+    let table = table.map_or_else(|| default_id("rtb", view), |table| table.target.clone());
+    let acl = subnet.map_or_else(|| default_id("acl", view), |subnet| subnet.acl.target.clone());
+    let is_routed = tables.get::<RouteTable>(&table).is_none_or(|table| {
+        table.routes.iter().any(|route| {
+            matches!(route.destination, Range::V4(cidr) if cidr.prefix() == 0)
+                && is_active(view, vpc_id, &route.gateway)
+        })
+    });
+    is_routed && tables.get::<Acl>(&acl).is_none_or(Acl::is_open)
+}

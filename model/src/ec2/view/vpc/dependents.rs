@@ -1,0 +1,31 @@
+//! What prevents the deletion of a VPC resource.
+
+use crate::ec2::security_group::DEFAULT_GROUP;
+use crate::ec2::vpc::Spec;
+use crate::state::State;
+
+/// Something that needs this resource, other than the resources in `deleted` and the default group of a VPC.
+pub(crate) fn dependent(view: &State, id: &str, deleted: &[String]) -> Option<String> {
+    let mut others = view.vpcs().resources().filter(|other| !deleted.contains(&other.id));
+    if let Some(other) = others.find(|other| other.spec.references().contains(&id)) {
+        return Some(other.id.clone());
+    }
+    let spec = &view.vpcs().resource(id)?.spec;
+    if matches!(spec, Spec::Subnet(_)) {
+        return user_of_subnet(view, id);
+    }
+    let mut groups = view.security_groups().filter(|group| group.name != DEFAULT_GROUP);
+    groups.find(|group| group.vpc_id.as_deref() == Some(id)).map(|group| group.id.clone())
+}
+
+fn user_of_subnet(view: &State, id: &str) -> Option<String> {
+    let mut tasks = view.tasks().filter(|task| !task.is_stopped());
+    let task = tasks.find(|task| task.network.iter().flat_map(|it| &it.subnets).any(|subnet| subnet == id));
+    let mut balancers = view.elb().balancers();
+    let balancer = balancers.find(|it| it.spec.availability_zones.iter().any(|zone| zone.subnet_id() == id));
+    let mut groups = view.asg().groups();
+    let group = groups.find(|it| it.spec.vpc_zone_identifier().split(',').any(|subnet| subnet.trim() == id));
+    task.map(|task| format!("task {}", task.id))
+        .or_else(|| balancer.map(|balancer| format!("load balancer {}", balancer.name)))
+        .or_else(|| group.map(|group| format!("Auto Scaling group {}", group.name)))
+}

@@ -1,0 +1,146 @@
+//! The types of VPC resources, and how resources relate to each other.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Acl, Address, Endpoint, InternetGateway, KeyPair, NatGateway, Resource, RouteTable, Subnet, Vpc,
+};
+use crate::core::error::{ApiError, Ec2Error, Exception};
+use crate::ec2::limits;
+
+/// A type of resource.
+pub trait Kind: Clone + Into<Spec> {
+    /// What its ids begin with.
+    const PREFIX: &'static str;
+    /// Its name in ARNs and tag specifications.
+    const TYPE: &'static str;
+    /// The error for an id that does not exist.
+    const MISSING: Exception;
+    /// How many a region may have.
+    const LIMIT: usize;
+
+    /// The content, if it is of this type.
+    fn of(spec: &Spec) -> Option<&Self>;
+
+    /// The error for an id that does not exist.
+    fn missing(id: &str) -> ApiError {
+        ApiError::new(Self::MISSING, format!("The {} ID '{id:.64}' does not exist", Self::TYPE))
+    }
+}
+
+macro_rules! kinds {
+    ($($kind:ident $prefix:literal $name:literal $missing:expr, $limit:expr;)+) => {
+        /// The content of a resource of any type.
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+        #[allow(missing_docs, reason = "see the types")]
+        pub enum Spec {
+            $($kind($kind)),+
+        }
+
+        impl Spec {
+            /// See [`Kind::TYPE`].
+            pub fn resource_type(&self) -> &'static str {
+                match self {
+                    $(Self::$kind(_) => $name),+
+                }
+            }
+
+            /// The type that the prefix of an id stands for.
+            pub fn type_of(id: &str) -> Option<&'static str> {
+                match id.split_once('-')?.0 {
+                    $($prefix => Some($name),)+
+                    _ => None,
+                }
+            }
+
+            /// The error for an id that does not exist, if its prefix is that of a type.
+            pub fn missing(id: &str) -> Option<ApiError> {
+                match id.split_once('-')?.0 {
+                    $($prefix => Some($kind::missing(id)),)+
+                    _ => None,
+                }
+            }
+        }
+
+        $(impl Kind for $kind {
+            const PREFIX: &'static str = $prefix;
+            const TYPE: &'static str = $name;
+            const MISSING: Exception = $missing;
+            const LIMIT: usize = $limit;
+
+            fn of(spec: &Spec) -> Option<&Self> {
+                if let Spec::$kind(content) = spec { Some(content) } else { None }
+            }
+        }
+
+        impl From<$kind> for Spec {
+            fn from(content: $kind) -> Self {
+                Self::$kind(content)
+            }
+        })+
+    };
+}
+
+kinds! {
+    Vpc "vpc" "vpc" Exception::VpcNotFound, limits::VPCS;
+    Subnet "subnet" "subnet" Exception::SubnetNotFound, limits::VPC_RESOURCES;
+    RouteTable "rtb" "route-table" Exception::RouteTableNotFound, limits::VPC_RESOURCES;
+    InternetGateway "igw" "internet-gateway" Exception::Ec2(Ec2Error::InternetGatewayNotFound), limits::VPC_RESOURCES;
+    NatGateway "nat" "natgateway" Exception::Ec2(Ec2Error::NatGatewayNotFound), limits::VPC_RESOURCES;
+    Address "eipalloc" "elastic-ip" Exception::Ec2(Ec2Error::AllocationNotFound), limits::ADDRESSES;
+    Endpoint "vpce" "vpc-endpoint" Exception::Ec2(Ec2Error::EndpointNotFound), limits::VPC_RESOURCES;
+    Acl "acl" "network-acl" Exception::Ec2(Ec2Error::AclNotFound), limits::VPC_RESOURCES;
+    KeyPair "key" "key-pair" Exception::Ec2(Ec2Error::KeyPairNotFound), limits::VPC_RESOURCES;
+}
+
+// === impl Spec ===
+
+impl Spec {
+    /// The resources that cannot be deleted while it exists.
+    pub fn references(&self) -> Vec<&str> {
+        let ids: Vec<&String> = match self {
+            Self::Vpc(vpc) => vec![&vpc.main_table.target, &vpc.default_acl],
+            Self::Subnet(subnet) => {
+                let table = subnet.table.iter().map(|table| &table.target);
+                [&subnet.vpc_id, &subnet.acl.target].into_iter().chain(table).collect()
+            }
+            Self::RouteTable(RouteTable { vpc_id, .. }) | Self::Acl(Acl { vpc_id, .. }) => vec![vpc_id],
+            Self::InternetGateway(gateway) => gateway.vpc_id.iter().collect(),
+            Self::NatGateway(gateway) => gateway.allocation_id.iter().chain([&gateway.subnet_id]).collect(),
+            Self::Address(_) | Self::KeyPair(_) => Vec::new(),
+            // As on AWS, a route table can be deleted under an endpoint.
+            Self::Endpoint(endpoint) => endpoint.subnets.iter().chain([&endpoint.vpc_id]).collect(),
+        };
+        ids.into_iter().map(String::as_str).collect()
+    }
+}
+
+// === impl Resource ===
+
+impl Resource {
+    /// Whether the two cannot both exist.
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        if self.id == other.id {
+            return false;
+        }
+        let is_same_request = self.client_token.is_some()
+            && self.client_token == other.client_token
+            && self.spec.resource_type() == other.spec.resource_type();
+        is_same_request
+            || match (&self.spec, &other.spec) {
+                (Spec::Subnet(one), Spec::Subnet(other)) => {
+                    let cidrs = one.cidr.zip(other.cidr);
+                    one.vpc_id == other.vpc_id && cidrs.is_some_and(|(one, other)| one.overlaps(other))
+                }
+                (Spec::InternetGateway(one), Spec::InternetGateway(other)) => {
+                    one.vpc_id.is_some() && one.vpc_id == other.vpc_id
+                }
+                (Spec::NatGateway(one), Spec::NatGateway(other)) => {
+                    one.allocation_id.is_some() && one.allocation_id == other.allocation_id
+                }
+                (Spec::Address(one), Spec::Address(other)) => one == other,
+                (Spec::KeyPair(one), Spec::KeyPair(other)) => one.name == other.name,
+                _ => false,
+            }
+    }
+}
