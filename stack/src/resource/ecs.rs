@@ -217,9 +217,9 @@ const GATEWAY: Spec = Spec {
             json!({
                 "gateway": r.id(),
                 "configuration": r.changed("Configuration", Value::Null),
-                "deletionProtection": r.or("DeletionProtection", false),
+                "deletionProtection": r.or("DeletionProtection", true),
                 "infrastructureRoleArn": r["InfrastructureRoleArn"],
-                "propagateTags": r.changed("PropagateTags", "NONE"),
+                "propagateTags": r.changed("PropagateTags", "GATEWAY"),
             })
         }),
     )],

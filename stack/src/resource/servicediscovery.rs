@@ -64,7 +64,8 @@ const SERVICE: Spec = Spec {
             "Description DnsConfig HealthCheckConfig",
             Call("UpdateService", |r| {
                 let records = r["DnsConfig"].get("DnsRecords").map(|records| json!({"DnsRecords": records}));
-                json!({"Id": r.id(), "Service": r.only("Description HealthCheckConfig", json!({"DnsConfig": records}))})
+                let change = json!({"Description": r.or("Description", ""), "DnsConfig": records});
+                json!({"Id": r.id(), "Service": r.only("HealthCheckConfig", change)})
             }),
         ),
         Items(Set {

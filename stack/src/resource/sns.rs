@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::json::{is_same, list, merged, text};
+use super::json::{list, merged, text};
 use super::spec::Part::{Items, Setting, When};
 use super::spec::Source::{Derived, Id, Name, Path, Property};
 use super::spec::{BASE, Call, Delete, Edit, Find, Read, Set, Spec, named};
 use super::step::{Step, or_missing};
-use super::{Progress, tag};
+use super::{Physical, Progress, tag};
 use crate::api::Failure;
 
 pub(super) const TYPES: &[Spec] = &[SUBSCRIPTION, TOPIC, TOPIC_INLINE_POLICY, TOPIC_POLICY];
@@ -35,7 +35,7 @@ const TOPIC: Spec = Spec {
             "DisplayName",
             Call("SetTopicAttributes", |r| attribute(&json!(r.id()), "DisplayName", &r["DisplayName"])),
         ),
-        When("Subscription", |r, _| Box::pin(update_subscriptions(r))),
+        When("Subscription", |r, physical| Box::pin(update_subscriptions(r, physical))),
     ],
     delete: Delete::Once(Call("DeleteTopic", |r| json!({"TopicArn": r.id()}))),
     ..SNS
@@ -55,9 +55,7 @@ const SUBSCRIPTION: Spec = Spec {
             .is_some_and(|it| it == "lambda")
             .then_some("Not created: Berth runs no functions.")
     },
-    find: Find::ByName(Read::With(|r| {
-        Box::pin(async move { find(r, &r["TopicArn"], r.except("", Value::Null)).await })
-    })),
+    find: Find::ByName(Read::With(|r| Box::pin(find(r)))),
     create: Some(Read::At(
         Call("Subscribe", |r| {
             let more = json!({"Attributes": r.only(ATTRIBUTES, Value::Null), "ReturnSubscriptionArn": true});
@@ -106,25 +104,40 @@ fn attribute(topic: &Value, name: &str, value: &Value) -> Value {
     json!({"TopicArn": topic, "AttributeName": name, "AttributeValue": text(value)})
 }
 
-/// The ARN of a topic's subscription with this `Protocol` and `Endpoint`, or null.
-async fn find(r: Step<'_>, topic: &Value, wanted: Value) -> Result<Value, Failure> {
-    let all = r.all("ListSubscriptionsByTopic", json!({"TopicArn": topic}), "Subscriptions").await?;
-    let is_wanted =
-        |it: &&Value| it["Protocol"] == wanted["Protocol"] && it["Endpoint"] == wanted["Endpoint"];
+/// A subscription that would be in the way. The list does not show the ARN of a pending one, so a repeated creation
+/// subscribes again, which returns the same ARN.
+async fn find(r: Step<'_>) -> Result<Value, Failure> {
+    if r.context.is_repeated {
+        return Ok(Value::Null);
+    }
+    let all = r.all("ListSubscriptionsByTopic", r.only("TopicArn", Value::Null), "Subscriptions").await?;
+    let is_wanted = |it: &&Value| it["Protocol"] == r["Protocol"] && it["Endpoint"] == r["Endpoint"];
     Ok(list(&all).iter().find(is_wanted).map(|it| it["SubscriptionArn"].clone()).unwrap_or_default())
 }
 
-/// The inline subscriptions of a topic. Subscribing twice has no effect.
-async fn update_subscriptions(r: Step<'_>) -> Result<Progress, Failure> {
-    let (old, new) = (r.before().items("Subscription"), r.items("Subscription"));
-    for gone in old.iter().filter(|one| !new.iter().any(|other| is_same(one, other))) {
-        let arn = find(r, &json!(r.id()), gone.clone()).await?;
-        if text(&arn).starts_with("arn:") {
+/// The inline subscriptions of a topic. The ARN of each is an attribute.
+async fn update_subscriptions(r: Step<'_>, physical: &mut Physical) -> Result<Progress, Failure> {
+    let name = |subscription: &Value| {
+        format!("_{} {}", text(&subscription["Protocol"]), text(&subscription["Endpoint"]))
+    };
+    let new = r.items("Subscription");
+    for gone in r
+        .before()
+        .items("Subscription")
+        .iter()
+        .map(name)
+        .filter(|it| !new.iter().any(|other| name(other) == *it))
+    {
+        if let Some(arn) = physical.attributes.get(&gone) {
             or_missing(r.call("Unsubscribe", json!({"SubscriptionArn": arn})).await)?;
+            physical.attributes.remove(&gone);
         }
     }
-    for added in new.iter().filter(|one| !old.iter().any(|other| is_same(one, other))) {
-        r.call("Subscribe", merged(added.clone(), &json!({"TopicArn": r.id()}))).await?;
+    for added in new.iter().filter(|it| r.attribute(&name(it)).is_null()) {
+        let request = merged(added.clone(), &json!({"TopicArn": r.id(), "ReturnSubscriptionArn": true}));
+        physical
+            .attributes
+            .insert(name(added), r.call("Subscribe", request).await?["SubscriptionArn"].clone());
     }
     Ok(Progress::Done)
 }

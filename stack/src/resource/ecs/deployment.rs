@@ -70,7 +70,14 @@ pub(super) async fn wait(r: Step<'_>) -> Result<Progress, Failure> {
         Ok(progress) => Ok(progress),
         // The old settings are back. If they do not work either, the stack must not stand in the way of a fix.
         Err(_) if r.context.is_rollback => Ok(Progress::Done),
-        Err(verdict) => Err(Failure::new(verdict + &diagnosis(r, &service, &record).await?)),
+        Err(verdict) => {
+            let diagnosis = diagnosis(r, &service, &record).await?;
+            // ECS's reason may end with that of the task, which the diagnosis repeats.
+            let short = verdict.split_once(" (task ").filter(|_| !diagnosis.is_empty());
+            Err(Failure::new(
+                short.map_or_else(|| verdict.clone(), |(start, _)| sentence(start)) + &diagnosis,
+            ))
+        }
     }
 }
 

@@ -17,7 +17,7 @@ fn poll(seconds: u64, status: &'static str, primary: Value, container: Value) ->
         }
         "DescribeServiceDeployments" => {
             let first = json!({"taskArn": "arn:task/shop/t1"});
-            json!({"serviceDeployments": [{"status": status, "statusReason": "Circuit breaker", "firstFailure": first}]})
+            json!({"serviceDeployments": [{"status": status, "statusReason": "Circuit breaker: (task t1) It stopped", "firstFailure": first}]})
         }
         _ => {
             json!({"tasks": [{"stoppedReason": "It stopped", "containers": [{"name": "side", "exitCode": 143}, container]}]})

@@ -1,0 +1,74 @@
+//! A template through the AWS CLI: from `aws cloudformation deploy` to a response, and from a crash to its explanation.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use berth_tests::harness::client::read;
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::wait::until;
+use berth_tests::harness::{require_aws_clients, require_hosts};
+use tokio::process::Command;
+
+use super::{LATER, SOON};
+
+const TEMPLATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/cloudformation/web.yaml");
+
+async fn aws(python: &Path, fleet: &Fleet, words: &str) -> Result<String> {
+    let mut aws = Command::new(python);
+    aws.arg(python.with_file_name("aws")).kill_on_drop(true);
+    aws.env("AWS_ACCESS_KEY_ID", &fleet.admin_key().access_key_id)
+        .env("AWS_SECRET_ACCESS_KEY", &fleet.admin_key().secret_access_key);
+    aws.args([
+        "--region",
+        "us-east-1",
+        "--output",
+        "text",
+        "--endpoint-url",
+        &format!("http://{}", fleet.aws_address()),
+    ]);
+    let output = aws.args(words.split(' ').map(|word| word.replace("TEMPLATE", TEMPLATE))).output().await?;
+    ensure!(output.status.success(), "aws {words}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_template_serves_requests_and_a_crash_fails_its_stack_with_the_reason() {
+    let Some(python) = require_aws_clients().filter(|_| require_hosts()) else { return };
+    let builder = Fleet::builder().controllers(1).agents(1).on_hosts();
+    let fleet = builder.controller_flag("--task-healthy-after 1s").start().await;
+    let proxy = fleet.start_proxy_beside(0).await.unwrap();
+    let aws = async |words: &str| aws(&python, &fleet, words).await;
+
+    let crash = "cloudformation create-stack --stack-name crash --template-body file://TEMPLATE --capabilities CAPABILITY_IAM \
+        --parameters ParameterKey=Port,ParameterValue=81 ParameterKey=ExitCode,ParameterValue=3";
+    aws(crash).await.unwrap();
+    let deploy = "cloudformation deploy --stack-name web --template-file TEMPLATE --capabilities CAPABILITY_IAM \
+        --parameter-overrides Port=80";
+    aws(deploy).await.unwrap();
+    let balancer = SocketAddr::new(fleet.address(Member::Agent(0)).parse().unwrap(), 80);
+    until("the service responds", SOON, async || {
+        let response = read(balancer, "/", &mut None)?;
+        ensure!(response.contains("revision=7") && response.contains("TASK_USER=shop"), "{response}");
+        Ok(())
+    })
+    .await;
+
+    aws("cloudformation delete-stack --stack-name web").await.unwrap();
+    until("one stack is deleted and the other rolled back", LATER, async || {
+        let stacks = fleet.berth(&["stack", "list"]).await?;
+        ensure!(stacks.contains("ROLLBACK_COMPLETE") && !stacks.contains("web"), "{stacks}");
+        Ok(())
+    })
+    .await;
+    let query = "StackEvents[?ResourceStatus=='CREATE_FAILED'].ResourceStatusReason";
+    let reason = aws(&format!("cloudformation describe-stack-events --stack-name crash --query {query}"))
+        .await
+        .unwrap();
+    for words in ["Essential container in task exited", "Container web exited with code 3", "line 2"] {
+        assert!(reason.contains(words), "{reason}");
+    }
+    assert_eq!(fleet.berth(&["load-balancer", "list", "--output", "name"]).await.unwrap().trim(), "");
+    drop(proxy);
+    fleet.finish().await;
+}
