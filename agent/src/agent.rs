@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::ec2::network::TASK_ENI;
+use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
 use berth_model::ecs::task_definition::{DOCKER_OPTIONS, SECRET_FILES};
 use berth_model::ecs::view::fargate::{SANDBOX, SHARED};
 use berth_process::backoff::Backoff;
@@ -176,9 +176,10 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     };
     if let Some((network, names)) = network.as_ref().zip(names.as_ref()) {
         network.follow_aliases(&names.table());
+        network.announce_tasks_to(names.clone());
     }
     if network.is_some() {
-        host.capabilities.extend([TASK_ENI, SHARED].map(str::to_owned));
+        host.capabilities.extend([TASK_ENI, VPC_CAPABILITY, SHARED].map(str::to_owned));
     }
     if host.capabilities.iter().any(|one| one == SANDBOX) {
         let tried = if network.is_some() {

@@ -166,3 +166,6 @@ pub const FAULT_QUEUE: u32 = 100_000;
 pub const ADDRESS_REST: Duration = Duration::from_secs(10);
 /// How often what is believed of containers is compared with the runtime, in case an event was missed.
 pub const RESYNC_PERIOD: Duration = Duration::from_secs(60);
+
+/// How long a session waits for the addresses of its controller, which tasks must not get. It begins without them after that.
+pub const SERVER_LOOKUP: Duration = Duration::from_secs(2);

@@ -32,6 +32,8 @@ pub struct DesiredTask {
     pub is_fenced: bool,
     /// The security groups of a task with an address of its own.
     pub security_groups: Vec<String>,
+    /// Its place in a VPC. None for an ordinary task of the default VPC.
+    pub interface: Option<wire::TaskInterface>,
     /// It is to reach nothing of this host but what tasks are offered.
     pub keeps_off_host: bool,
     /// Ports to which others are led by name: it runs once somebody listens there.
@@ -110,6 +112,7 @@ impl DesiredTask {
             volumes: message.volumes,
             is_fenced: message.fenced,
             security_groups: message.security_groups,
+            interface: message.interface,
             keeps_off_host: message.keeps_off_host,
             search_domain: message.search_domain,
             builtin_images: BuiltinImages(message.builtin_images),
@@ -139,6 +142,7 @@ impl DesiredTask {
             volumes: self.volumes.clone(),
             fenced: self.is_fenced,
             security_groups: self.security_groups.clone(),
+            interface: self.interface.clone(),
             keeps_off_host: self.keeps_off_host,
             search_domain: self.search_domain.clone(),
             builtin_images: self.builtin_images.0.clone(),

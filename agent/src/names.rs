@@ -10,6 +10,7 @@
 //! there whenever tasks are. It goes on while the agent is away, with the table as it was; the next agent starts one of its own version, which
 //! gets the sockets from the one before, with the questions that wait in them.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -31,6 +32,7 @@ use crate::secret_file;
 mod aliases;
 mod answer;
 mod door;
+mod hosted;
 pub mod process;
 mod redirect;
 mod relay;
@@ -67,6 +69,11 @@ pub struct Names {
 /// What the process is started with.
 fn arguments(folder: &Path, deployment: &str) -> [std::ffi::OsString; 3] {
     [process::COMMAND.into(), folder.into(), deployment.into()]
+}
+
+/// The addresses of the host's own DNS servers.
+pub(crate) fn host_resolvers() -> Vec<Ipv4Addr> {
+    upstream::servers()
 }
 
 // === impl Names ===
@@ -121,6 +128,15 @@ impl Names {
     pub(crate) fn follow(&self, news: wire::Names) {
         table::merge(&mut self.told.lock(), news);
         self.changed.notify_one();
+    }
+
+    /// Records the VPC of each task's address, which decides the private hosted zones that it sees.
+    pub(crate) fn set_clients(&self, clients: BTreeMap<String, String>) {
+        let mut told = self.told.lock();
+        told.clients = clients;
+        if !told.records.is_empty() {
+            self.changed.notify_one();
+        }
     }
 
     async fn run(&self) {

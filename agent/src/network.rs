@@ -21,9 +21,10 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::ec2::network::{Block, PublicKey};
+use berth_model::ec2::network::{Block, HOST_NETWORKS, PublicKey, list_networks};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
+use berth_proto::ecs::v1 as ecs;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits;
 use crate::manifest::DesiredTask;
+use crate::names::Names;
 use crate::pause::Pauses;
 
 mod aliases;
@@ -48,6 +50,7 @@ mod plan;
 mod pool;
 mod tunnel;
 mod virtual_ip;
+mod vpc;
 
 pub use attach::Attached;
 pub(crate) use kernel::{INSIDE, OVERLAY_PORT};
@@ -57,6 +60,7 @@ use fleet::Fleet;
 use kernel::Kernel;
 use link::TaskLink;
 use pool::Pool;
+use vpc::Reserved;
 
 /// What tasks see as their gateway: it stands for their host, and is the same everywhere.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
@@ -80,6 +84,9 @@ pub struct Network {
 struct State {
     members: BTreeMap<String, Member>,
     pool: Pool,
+    reserved: Reserved,
+    /// The resolver, which has to know the VPC of each address.
+    names: Option<Arc<Names>>,
 }
 
 /// A task that has an address, or is about to.
@@ -88,6 +95,7 @@ struct Member {
     address: Ipv4Addr,
     groups: Vec<String>,
     keeps_off_host: bool,
+    interface: Option<wire::TaskInterface>,
     /// The kernel had all that is needed for it, and is kept so.
     is_attached: bool,
 }
@@ -120,9 +128,12 @@ impl Network {
         let mut kernel =
             Kernel::connect(shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
         let public_key = kernel.identify(folder).await;
+        let mut state = State::default();
+        // The next reconciliation reads them again.
+        state.reserve(&kernel.observe().await.unwrap_or_default(), None);
         Ok(Self {
             pauses,
-            state: Mutex::default(),
+            state: Mutex::new(state),
             fleet: watch::Sender::new(None),
             aliases: watch::Sender::default(),
             wanted: Notify::new(),
@@ -233,9 +244,13 @@ impl Network {
     /// Makes the kernel what it should be, as far as it can be; what could not be done.
     async fn bring_up_to_date(&self) -> Result<Vec<Failure>, String> {
         let mut kernel = self.kernel.lock().await;
-        let (wanted, filter) = self.wanted();
         let observed = kernel.observe().await?;
-        let mut failures = Vec::new();
+        let (wanted, filter) = self.wanted(&observed);
+        let hidden = wanted.tasks.iter().filter(|task| wanted.hidden.contains(&task.address));
+        let mut failures = Vec::from_iter(hidden.map(|task| Failure {
+            link: Some(task.name.clone()),
+            text: format!("hosts now use the task address {}; replace the task", task.address),
+        }));
         // Before the links: what is not to pass does not pass for a moment.
         if let Err(text) = kernel.firewall.follow(&filter).await {
             failures.push(Failure { link: None, text });
@@ -250,9 +265,10 @@ impl Network {
     }
 
     /// What should be, of links and routes, and of what is let through.
-    fn wanted(&self) -> (plan::Wanted, filter::Filter) {
+    fn wanted(&self, observed: &plan::Observed) -> (plan::Wanted, filter::Filter) {
         let fleet = self.fleet.borrow().clone();
-        let state = self.state.lock();
+        let mut state = self.state.lock();
+        state.reserve(observed, fleet.as_deref());
         // The link of a task that is leaving goes with its namespace, and is not to be made again.
         let process = |id: &str| self.pauses.holder(id)?.pid;
         let links = state
@@ -262,14 +278,29 @@ impl Network {
         // One whose process is gone has lost its network: the engine hears of it, and there is nothing to repair.
         let tasks: Vec<TaskLink> = links.filter(TaskLink::has_end).collect();
         let said = |(id, member): (&String, &Member)| {
-            let said = filter::Said { groups: member.groups.clone(), keeps_off_host: member.keeps_off_host };
+            let said = filter::Said {
+                groups: member.groups.clone(),
+                keeps_off_host: member.keeps_off_host,
+                interface: member.interface.clone(),
+            };
             (link::name(id), said)
         };
-        let mut filter =
-            filter::Filter::new(&tasks, &state.members.iter().map(said).collect(), fleet.as_deref());
+        let mut filter = filter::Filter::new(
+            &tasks,
+            &state.members.iter().map(said).collect(),
+            fleet.as_deref(),
+            &state.reserved,
+        );
         filter.virtual_ips = self.virtual_ips(&state);
         let wanted = plan::Wanted {
             tasks,
+            routed: fleet.as_ref().map(|fleet| fleet.vpcs.routes(&state.reserved)).unwrap_or_default(),
+            hidden: state
+                .members
+                .values()
+                .filter_map(Member::subnet_address)
+                .filter(|it| state.reserved.contains(*it))
+                .collect(),
             block: fleet.as_ref().and_then(|fleet| fleet.block),
             peers: fleet.as_ref().map(|fleet| fleet.peers.clone()),
             overlay_only: fleet.as_ref().is_some_and(|fleet| fleet.overlay_only),
@@ -291,6 +322,26 @@ impl Network {
         if let Some(member) = state.members.get_mut(&desired.id) {
             member.groups.clone_from(&desired.security_groups);
             member.keeps_off_host = desired.keeps_off_host;
+            member.interface.clone_from(&desired.interface);
+        }
+        state.announce();
+    }
+
+    /// Tells the resolver the VPC of each task from now on.
+    pub(crate) fn announce_tasks_to(&self, names: Arc<Names>) {
+        self.state.lock().names = Some(names);
+    }
+
+    /// The attribute that lists the addresses which tasks must not get, these servers among them.
+    pub(crate) fn host_networks(&self, servers: Vec<Ipv4Addr>) -> ecs::Attribute {
+        let reserved = &mut self.state.lock().reserved;
+        reserved.servers = servers.into_iter().collect();
+        let servers = reserved.servers.iter().map(|server| Block::around(*server, 32));
+        let value = list_networks(reserved.networks.iter().copied().chain(servers));
+        ecs::Attribute {
+            name: Some(HOST_NETWORKS.to_owned()),
+            value: Some(value),
+            ..ecs::Attribute::default()
         }
     }
 }
@@ -299,7 +350,12 @@ impl Network {
 
 impl Member {
     fn new(address: Ipv4Addr) -> Self {
-        Self { address, groups: Vec::new(), keeps_off_host: false, is_attached: false }
+        Self { address, groups: Vec::new(), keeps_off_host: false, interface: None, is_attached: false }
+    }
+
+    /// Its address, if that is from its subnet.
+    fn subnet_address(&self) -> Option<Ipv4Addr> {
+        self.interface.as_ref()?.address.parse().ok().filter(|given| *given == self.address)
     }
 }
 
@@ -312,14 +368,36 @@ impl State {
             return Some(member.address);
         }
         let used: BTreeSet<Ipv4Addr> = self.members.values().map(|member| member.address).collect();
-        let address = self.pool.take(block, &used, Instant::now())?;
+        // The controllers may not know all that this host uses, for example after a restore.
+        let given = task.interface.as_ref().and_then(|interface| interface.address.parse().ok());
+        let given = given.filter(|given| !used.contains(given) && !self.reserved.contains(*given));
+        let address = given.or_else(|| self.pool.take(block, &used, Instant::now()))?;
         let member = Member {
             groups: task.security_groups.clone(),
             keeps_off_host: task.keeps_off_host,
+            interface: task.interface.clone(),
             ..Member::new(address)
         };
         self.members.insert(task.id.clone(), member);
+        self.announce();
         Some(address)
+    }
+
+    fn announce(&self) {
+        let Some(names) = &self.names else { return };
+        let client = |member: &Member| {
+            (
+                member.address.to_string(),
+                member.interface.as_ref().map(|it| it.vpc_id.clone()).unwrap_or_default(),
+            )
+        };
+        names.set_clients(self.members.values().map(client).collect());
+    }
+
+    fn reserve(&mut self, observed: &plan::Observed, fleet: Option<&Fleet>) {
+        let own = observed.subnets.iter().map(|subnet| subnet.block);
+        self.reserved.networks = own.chain(observed.foreign.iter().copied()).collect();
+        self.reserved.peers = fleet.iter().flat_map(|fleet| &fleet.peers).map(|peer| peer.address).collect();
     }
 }
 

@@ -247,6 +247,18 @@ impl Session {
             .max_encoding_message_size(limits::MESSAGE_BYTES)
     }
 
+    /// The addresses of the controllers and of the host's DNS servers. Only this controller's name is resolved.
+    async fn servers(&self, controller: &str) -> Vec<Ipv4Addr> {
+        let resolved = tokio::time::timeout(limits::SERVER_LOOKUP, tokio::net::lookup_host(controller)).await;
+        let resolved = resolved.into_iter().flatten().flatten();
+        let known = self.directory.all().into_iter().filter_map(|address| address.parse().ok());
+        let addresses = resolved.chain(known).filter_map(|address| match address {
+            SocketAddr::V4(address) => Some(*address.ip()),
+            SocketAddr::V6(_) => None,
+        });
+        addresses.chain(crate::names::host_resolvers()).collect()
+    }
+
     async fn hello(&self, controller: &str) -> wire::Hello {
         let address = match self.parts.address {
             Some(address) => Some(address),
@@ -258,11 +270,15 @@ impl Session {
             tracing::error!(%error, "cannot read the record of persistent volumes");
             Vec::new()
         });
+        let mut attributes = inventory.attributes.clone();
+        if let Some(network) = &self.parts.network {
+            attributes.push(network.host_networks(self.servers(controller).await));
+        }
         wire::Hello {
             container_instance_id: self.parts.ledger.instance_id().to_owned(),
             cluster: inventory.cluster.clone(),
             total_resources: inventory.resources(),
-            attributes: inventory.attributes.clone(),
+            attributes,
             version_info: Some(inventory.version_info.clone()),
             manifest_generation: self.parts.ledger.manifest().generation,
             tasks: self.parts.engine.snapshot().await,

@@ -63,6 +63,24 @@ pub struct Request {
     /// Why the last attempt failed; none after a success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// The private CA issues it, because no ACME server was configured when it was requested.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_private: bool,
+    /// Its validation records have names of their own, as on AWS, so that they fit into a hosted zone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_token_records: bool,
+    /// The key algorithm to show, if the request named AWS's default. No effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_algorithm: Option<String>,
+}
+
+/// The CA that issues requested certificates while no ACME server is configured.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrivateCa {
+    /// Its self-signed certificate.
+    pub certificate_pem: String,
+    /// Its private key, sealed for [`CA_SEAL`].
+    pub sealed_key: Vec<u8>,
 }
 
 /// A failed attempt to issue or renew a certificate.
@@ -84,6 +102,8 @@ pub enum Command {
     Put(Box<Certificate>),
     /// Takes one out that no listener has.
     Delete(String),
+    /// Stores the private CA, unless there is one.
+    CreateCa(PrivateCa),
 }
 
 /// The ARN of the certificate with this id.
@@ -95,9 +115,28 @@ pub fn arn(id: &str, scope: &Scope) -> String {
 /// What the key of the ACME account is sealed for.
 pub const ACCOUNT_SEAL: &str = "acme account";
 
+/// What the key of the private CA is sealed for.
+pub const CA_SEAL: &str = "private ca";
+
 /// What the private key of a certificate is sealed for.
 pub fn seal_of(id: &str) -> String {
     format!("certificate:{id}")
+}
+
+// === impl Command ===
+
+impl Command {
+    /// Whether it needs the feature level of the private CA.
+    pub(crate) fn is_new(&self) -> bool {
+        match self {
+            Self::Put(certificate) => certificate
+                .request
+                .as_ref()
+                .is_some_and(|it| it.has_token_records || it.key_algorithm.is_some()),
+            Self::Delete(_) => false,
+            Self::CreateCa(_) => true,
+        }
+    }
 }
 
 // === impl Certificate ===
@@ -106,6 +145,11 @@ impl Certificate {
     /// Whether there is one: what was requested may not be issued yet.
     pub fn is_issued(&self) -> bool {
         !self.body_pem.is_empty()
+    }
+
+    /// Whether the private CA issues it.
+    pub fn is_private(&self) -> bool {
+        self.request.as_ref().is_some_and(|request| request.is_private)
     }
 
     /// Why the last attempt to issue or renew it failed.
@@ -118,7 +162,7 @@ impl Certificate {
         !self.is_issued() && now.since(self.created_at) >= PATIENCE
     }
 
-    /// Whether an ACME server is to be asked: for the first one, or for the next when a third of its time is left.
+    /// Whether it has to be issued: for the first time, or again when a third of its time is left.
     pub fn is_due(&self, now: Timestamp) -> bool {
         if self.request.is_none() || self.is_given_up(now) {
             return false;

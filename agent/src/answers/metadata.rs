@@ -118,7 +118,10 @@ impl Server {
     /// The network of a task that has an address of its own, as each of its containers sees it.
     fn interface(&self, task: &Known) -> Option<Value> {
         let address: Ipv4Addr = task.report.address.parse().ok()?;
-        let block = self.parts.network.as_ref().and_then(|network| network.block());
+        let subnet =
+            task.desired.interface.as_ref().filter(|interface| interface.address == task.report.address);
+        let block = subnet.map(|interface| interface.subnet_cidr.clone());
+        let block = block.or_else(|| self.parts.network.as_ref()?.block());
         Some(json!([{
             "NetworkMode": "awsvpc",
             "IPv4Addresses": [address],

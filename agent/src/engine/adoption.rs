@@ -75,6 +75,7 @@ pub(super) fn recollect(
         volumes: Vec::new(),
         is_fenced: false,
         security_groups: Vec::new(),
+        interface: None,
         keeps_off_host: false,
         awaited_ports: Vec::new(),
         search_domain: String::new(),

@@ -5,9 +5,11 @@ use std::net::Ipv4Addr;
 use domain::base::iana::{Class, Opcode, Rcode};
 use domain::base::message_builder::{AdditionalBuilder, AnswerBuilder, PushError};
 use domain::base::name::{Name, ToName as _};
+use domain::base::rdata::UnknownRecordData;
 use domain::base::{Message, MessageBuilder, Rtype, Serial, StaticCompressor, Ttl};
 use domain::rdata::{A, Aaaa, AllRecordData, Cname, Soa, Srv};
 
+use super::hosted::Found;
 use super::table::{Entry, Instance, Known, Table, Zone};
 
 /// Instances that are told at a time. Source: Cloud Map guide, "MULTIVALUE".
@@ -15,6 +17,8 @@ const TOLD: usize = 8;
 /// What every program can take, and what networks carry in one piece. Source: RFC 1035, section 4.2.1, and DNS flag day 2020.
 const LEAST_BYTES: usize = 512;
 const MOST_BYTES: u16 = 1_232;
+/// An OPT record without options. Source: RFC 6891, section 6.1.2.
+const OPT_BYTES: usize = 11;
 
 /// A name that is in no zone is one by itself.
 const ALONE: Zone = Zone { ttl_s: 5, is_shared: false };
@@ -33,6 +37,8 @@ pub(super) enum Reply {
         /// For how many seconds it may be remembered.
         ttl_s: u32,
     },
+    /// A Route 53 alias: the records of this other name are returned as its own.
+    Target(String),
     /// It is no question.
     Nothing,
 }
@@ -100,6 +106,60 @@ pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Op
         builder.push((asked.qname(), Ttl::from_secs(ALONE.ttl_s), A::new(address))).ok()?;
     }
     Some(finish(&message, builder.additional()))
+}
+
+/// The response from a hosted zone. Names of services and of load balancers come first.
+pub(super) fn from_hosted_zones(
+    question: &[u8],
+    (table, client): (&Table, Ipv4Addr),
+    chance: u64,
+    limit: Option<usize>,
+) -> Option<Reply> {
+    let message = Message::from_octets(question).ok()?;
+    let is_query = !message.header().qr() && message.header().opcode() == Opcode::QUERY;
+    let asked = message.sole_question().ok().filter(|asked| is_query && asked.qclass() == Class::IN)?;
+    let name = asked.qname().to_string().trim_end_matches('.').to_ascii_lowercase();
+    let found = table.hosted.find(&name, asked.qtype(), client, chance);
+    let sets = match found.filter(|_| !matches!(table.find(&name), Known::Entry(_)))? {
+        Found::Records(sets) => sets,
+        // A Cloud Map namespace may be inside the zone.
+        Found::Missing(_) if table.zone(&name).is_some() => return None,
+        Found::Missing(domain) => return Some(said(nothing(&message, Rcode::NXDOMAIN, (domain, ALONE)))),
+        Found::NoData(domain) => return Some(said(nothing(&message, Rcode::NOERROR, (domain, ALONE)))),
+    };
+    if let Some(set) = sets.first().filter(|set| !set.target.is_empty()) {
+        let (name, ttl_s) = (set.target.clone(), set.ttl_s);
+        return Some(if set.is_alias { Reply::Target(name) } else { Reply::Alias { name, ttl_s } });
+    }
+    let mut builder = begin(&message, Rcode::NOERROR).ok()?;
+    builder.set_push_limit(limit.unwrap_or_else(|| datagram_bytes(&message)).saturating_sub(OPT_BYTES));
+    for (set, value) in sets.iter().flat_map(|set| set.values.iter().map(move |value| (set, value))) {
+        let data = UnknownRecordData::from_octets(asked.qtype(), value.as_slice()).ok()?;
+        if builder.push((asked.qname(), Ttl::from_secs(set.ttl_s), data)).is_err() {
+            builder.header_mut().set_tc(true);
+            break;
+        }
+    }
+    builder.clear_push_limit();
+    Some(Reply::Said(finish(&message, builder.additional())))
+}
+
+/// The response for a Route 53 alias, from the response for its target.
+pub(super) fn flattened(question: &[u8], found: Option<&[u8]>) -> Vec<u8> {
+    let Ok(message) = Message::from_octets(question) else { return Vec::new() };
+    let flatten = || -> Option<Vec<u8>> {
+        let (asked, found) = (message.sole_question().ok()?, Message::from_octets(found?).ok()?);
+        // The alias exists even if its target does not.
+        let code = Some(found.header().rcode()).filter(|code| *code != Rcode::NXDOMAIN);
+        let mut builder = begin(&message, code.unwrap_or(Rcode::NOERROR)).ok()?;
+        builder.header_mut().set_tc(found.header().tc());
+        let records = found.answer().ok()?.limit_to::<AllRecordData<_, _>>().filter_map(Result::ok);
+        for record in records.filter(|record| record.rtype() == asked.qtype()) {
+            builder.push((asked.qname(), record.ttl(), record.into_data())).ok()?;
+        }
+        Some(finish(&message, builder.additional()))
+    };
+    flatten().or_else(|| error(&message, Rcode::SERVFAIL).ok()).unwrap_or_default()
 }
 
 /// The question that leads on from an alias.
@@ -193,7 +253,7 @@ fn records(
     let owner = message.sole_question().map_err(|_| PushError::ShortBuf)?;
     let owner = owner.qname();
     let mut any = false;
-    builder.set_push_limit(limit.saturating_sub(11));
+    builder.set_push_limit(limit.saturating_sub(OPT_BYTES));
     let mut push = |builder: &mut AnswerBuilder<Builder>, one: &Instance| -> Result<(), PushError> {
         let (address, address_v6) = (one.v4.map(A::new), one.v6.map(Aaaa::new));
         match (kind, address, address_v6) {

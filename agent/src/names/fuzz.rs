@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use berth_proto::agent::v1 as wire;
 use domain::base::Message;
 
-use super::answer::{Reply, answer, failed, follow, joined};
+use super::answer::{Reply, answer, failed, flattened, follow, from_hosted_zones, joined};
 use super::table::Table;
 
 fn table() -> Table {
@@ -28,17 +28,26 @@ fn table() -> Table {
         is_whole: true,
         zones: vec![wire::NameZone { domain: "a".to_owned(), ttl_s: 5, is_shared: false }],
         names: vec![name("b.a", &["A", "SRV"]), name("c.a", &["CNAME"])],
-        gone: Vec::new(),
-        networks: Vec::new(),
-        gone_networks: Vec::new(),
+        hosted: Some(wire::HostedZones {
+            zones: vec![wire::HostedZone { domain: "a".to_owned(), ..Default::default() }],
+        }),
+        records: vec![wire::HostedRecord {
+            name: "*.a".to_owned(),
+            kind: 33,
+            values: vec![vec![0; 7]; 100],
+            ..Default::default()
+        }],
         balancers: vec![wire::Name { endpoint: "169.254.176.0".to_owned(), ..name("lb", &["A"]) }],
+        ..Default::default()
     })
 }
 
 /// Whatever is asked, what comes back can be read, belongs to it, and is no longer than it may be. Gives whether there is an answer.
 pub fn question(bytes: &[u8], chance: u64) -> bool {
     let _ = failed(bytes);
-    match answer(bytes, (&table(), true), chance, None) {
+    let table = table();
+    let hosted = from_hosted_zones(bytes, (&table, std::net::Ipv4Addr::LOCALHOST), chance, None);
+    match hosted.unwrap_or_else(|| answer(bytes, (&table, true), chance, None)) {
         Reply::Said(said) => {
             let read = Message::from_octets(said.as_slice()).expect("an answer can be read");
             assert_eq!(Some(&said[..2]), bytes.get(..2), "it has the number of its question");
@@ -48,10 +57,11 @@ pub fn question(bytes: &[u8], chance: u64) -> bool {
         Reply::Alias { name, ttl_s } => {
             let next = follow(bytes, &name).expect("an alias leads on");
             let said = joined(bytes, (&name, ttl_s), Some(&next));
+            assert!(Message::from_octets(flattened(bytes, Some(&said))).is_ok());
             assert!(Message::from_octets(said).is_ok());
             true
         }
-        Reply::Elsewhere | Reply::Nothing => false,
+        Reply::Elsewhere | Reply::Target(_) | Reply::Nothing => false,
     }
 }
 

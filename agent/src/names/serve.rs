@@ -116,12 +116,12 @@ impl Resolver {
                 Reply::Said(answer) => {
                     let _ = sockets.datagrams.send_to(&answer, peer).await;
                 }
-                reply @ (Reply::Elsewhere | Reply::Alias { .. }) => {
+                reply @ (Reply::Elsewhere | Reply::Alias { .. } | Reply::Target(_)) => {
                     let Ok(permit) = Arc::clone(&self.questions).try_acquire_owned() else { continue };
                     let (resolver, sockets, question) =
                         (Arc::clone(&self), Arc::clone(&sockets), question.clone());
                     self.scope.spawn("DNS query", OnError::Log, async move {
-                        if let Some(answer) = resolver.pursue(&question, reply, false).await {
+                        if let Some(answer) = resolver.pursue(peer, &question, reply, false).await {
                             let _ = sockets.datagrams.send_to(&answer, peer).await;
                         }
                         drop(permit);
@@ -152,8 +152,9 @@ impl Resolver {
     async fn converse(&self, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let question = timeout(SILENCE, read_one(&mut stream)).await??;
-            let reply = self.look_up_for(stream.peer_addr()?, &question, Some(WHOLE));
-            let Some(answer) = self.pursue(&question, reply, true).await else { return Ok(()) };
+            let peer = stream.peer_addr()?;
+            let reply = self.look_up_for(peer, &question, Some(WHOLE));
+            let Some(answer) = self.pursue(peer, &question, reply, true).await else { return Ok(()) };
             timeout(SILENCE, write(&mut stream, &answer)).await??;
         }
     }
@@ -164,37 +165,53 @@ impl Resolver {
             SocketAddr::V4(client) => answer::for_client(question, &self.table.read(), *client.ip()),
             SocketAddr::V6(_) => None,
         };
-        aliased.map_or_else(|| self.look_up(question, limit), Reply::Said)
+        aliased.map_or_else(|| self.look_up(client, question, limit), Reply::Said)
     }
 
-    fn look_up(&self, question: &[u8], limit: Option<usize>) -> Reply {
+    fn look_up(&self, client: SocketAddr, question: &[u8], limit: Option<usize>) -> Reply {
         let table = self.table();
+        if let SocketAddr::V4(client) = client
+            && let Some(reply) =
+                answer::from_hosted_zones(question, (&table, *client.ip()), self.entropy.u64(), limit)
+        {
+            return reply;
+        }
         let has_proxy = self.has_proxy.load(Ordering::Relaxed);
         answer::answer(question, (&table, has_proxy), self.entropy.u64(), limit)
     }
 
     /// Asks whoever knows, until there is an answer.
-    async fn pursue(&self, question: &[u8], reply: Reply, over_tcp: bool) -> Option<Vec<u8>> {
+    async fn pursue(
+        &self,
+        client: SocketAddr,
+        question: &[u8],
+        reply: Reply,
+        over_tcp: bool,
+    ) -> Option<Vec<u8>> {
         let (mut reply, mut asked, mut aliases) = (reply, question.to_vec(), Vec::new());
         let found = loop {
-            match reply {
+            // Only a CNAME record has a TTL.
+            let (name, ttl_s) = match reply {
                 Reply::Said(answer) => break Some(answer),
                 Reply::Nothing => break None,
                 Reply::Elsewhere => break self.upstream.ask(&asked, over_tcp).await,
-                Reply::Alias { name, ttl_s } => {
-                    let next = answer::follow(&asked, &name).filter(|_| aliases.len() < ALIASES);
-                    aliases.push((asked, name, ttl_s));
-                    let Some(next) = next else { break None };
-                    reply = self.look_up(&next, Some(WHOLE));
-                    asked = next;
-                }
-            }
+                Reply::Alias { name, ttl_s } => (name, Some(ttl_s)),
+                Reply::Target(name) => (name, None),
+            };
+            let next = answer::follow(&asked, &name).filter(|_| aliases.len() < ALIASES);
+            aliases.push((asked, name, ttl_s));
+            let Some(next) = next else { break None };
+            reply = self.look_up(client, &next, Some(WHOLE));
+            asked = next;
         };
         if aliases.is_empty() {
             return found.or_else(|| answer::failed(question));
         }
-        let join = |found: Option<Vec<u8>>, (asked, name, ttl_s): (Vec<u8>, String, u32)| {
-            Some(answer::joined(&asked, (&name, ttl_s), found.as_deref()))
+        let join = |found: Option<Vec<u8>>, (asked, name, ttl_s): (Vec<u8>, String, Option<u32>)| {
+            Some(match ttl_s {
+                Some(ttl_s) => answer::joined(&asked, (&name, ttl_s), found.as_deref()),
+                None => answer::flattened(&asked, found.as_deref()),
+            })
         };
         let joined = aliases.into_iter().rev().fold(found, join)?;
         if over_tcp { Some(joined) } else { answer::fit_datagram(question, joined) }

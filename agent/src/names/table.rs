@@ -7,6 +7,7 @@ use std::sync::Arc;
 use berth_proto::agent::v1 as wire;
 
 use super::aliases::Aliases;
+use super::hosted::{self, Hosted};
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,6 +21,7 @@ pub(super) struct Table {
     relayed: BTreeMap<(Ipv4Addr, u16), String>,
     /// Names whose meaning depends on the client.
     pub(super) aliases: Aliases,
+    pub(super) hosted: Hosted,
 }
 
 /// A domain of which all names are known here, or some.
@@ -67,11 +69,12 @@ pub(super) enum Known {
 }
 
 /// Puts what is new over what was told before.
-pub(super) fn merge(told: &mut wire::Names, news: wire::Names) {
+pub(super) fn merge(told: &mut wire::Names, mut news: wire::Names) {
     if news.is_whole {
-        *told = news;
+        *told = wire::Names { clients: std::mem::take(&mut told.clients), ..news };
         return;
     }
+    hosted::merge(told, &mut news);
     berth_model::servicediscovery::view::alias::merge(&mut told.networks, &news);
     told.zones = news.zones;
     let changed: BTreeSet<&str> = news
@@ -110,6 +113,7 @@ impl Table {
             names,
             above,
             aliases: Aliases::new(&told.networks),
+            hosted: Hosted::new(told),
         }
     }
 
@@ -154,7 +158,7 @@ impl Table {
 }
 
 /// A name, and what is left of it without its first parts.
-fn suffixes(name: &str) -> impl Iterator<Item = &str> {
+pub(super) fn suffixes(name: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(name), |rest| rest.split_once('.').map(|(_, rest)| rest))
 }
 

@@ -51,6 +51,13 @@ struct Settings {
     use_tcp: bool,
 }
 
+/// Those that have IPv4 addresses.
+pub(super) fn servers() -> Vec<Ipv4Addr> {
+    let address =
+        |server: SocketAddr| if let IpAddr::V4(address) = server.ip() { Some(address) } else { None };
+    Upstream::default().settings().servers.into_iter().filter_map(address).collect()
+}
+
 // === impl Upstream ===
 
 impl Upstream {

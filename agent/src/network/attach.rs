@@ -6,6 +6,7 @@ use std::time::Duration;
 use berth_model::ec2::network::Block;
 use tokio::time::Instant;
 
+use super::fleet::Fleet;
 use super::{Network, link};
 use crate::limits::ADDRESS_PATIENCE;
 use crate::manifest::DesiredTask;
@@ -46,6 +47,7 @@ impl Network {
         let mut state = self.state.lock();
         let Some(member) = state.members.remove(task_id) else { return };
         state.pool.give_back(member.address, Instant::now());
+        state.announce();
         drop(state);
         self.wanted.notify_one();
     }
@@ -53,7 +55,7 @@ impl Network {
     /// An address for the task.
     async fn reserve(&self, task: &DesiredTask) -> Result<Ipv4Addr, String> {
         let take = async {
-            let block = self.own_block().await;
+            let block = self.own_block(task).await;
             loop {
                 let taken = self.state.lock().enter(task, block);
                 if let Some(taken) = taken {
@@ -66,11 +68,16 @@ impl Network {
         taken.map_err(|_| TIMEOUT.to_owned())
     }
 
-    /// The block of this instance, as soon as a controller has told it.
-    async fn own_block(&self) -> Block {
+    /// The block of this instance, as soon as a controller has told it and the task's subnet.
+    async fn own_block(&self, task: &DesiredTask) -> Block {
+        let created = task.interface.as_ref().filter(|interface| !interface.subnet_cidr.is_empty());
+        let is_ready =
+            |fleet: &&Fleet| created.is_none_or(|it| fleet.vpcs.subnets.contains_key(&it.subnet_id));
         let mut fleet = self.fleet.subscribe();
         loop {
-            if let Some(block) = fleet.borrow_and_update().as_ref().and_then(|fleet| fleet.block) {
+            if let Some(block) =
+                fleet.borrow_and_update().as_deref().filter(is_ready).and_then(|fleet| fleet.block)
+            {
                 return block;
             }
             if fleet.changed().await.is_err() {

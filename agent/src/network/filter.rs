@@ -10,11 +10,16 @@ use std::net::Ipv4Addr;
 
 use berth_model::ec2::network::Block;
 use berth_model::servicediscovery::view::connect;
+use berth_proto::agent::v1 as wire;
 
+use self::isolation::{Isolation, ROUTED};
 use super::fleet::{End, Fleet, Group, Rule};
 use super::link::{OVERLAY, TaskLink};
 use super::virtual_ip::VirtualIps;
+use super::vpc::Reserved;
 use crate::endpoint::ADDRESS as ENDPOINT;
+
+mod isolation;
 
 /// The table; nobody else writes to it.
 pub(super) const TABLE: &str = "berth";
@@ -29,6 +34,7 @@ pub(super) struct Filter {
     tasks: Vec<Entry>,
     groups: BTreeMap<String, Group>,
     pub(super) virtual_ips: VirtualIps,
+    isolation: Isolation,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -47,6 +53,7 @@ pub(super) struct Said {
     pub(super) groups: Vec<String>,
     /// It reaches nothing of this host but what tasks are offered, and not the cloud's own addresses that hosts trust.
     pub(super) keeps_off_host: bool,
+    pub(super) interface: Option<wire::TaskInterface>,
 }
 
 /// A direction: its name, the links and the rules that it is about.
@@ -77,8 +84,25 @@ const INGRESS: Direction = Direction {
 
 impl Filter {
     /// What was said of each task is there by the name of its link.
-    pub(super) fn new(tasks: &[TaskLink], said: &BTreeMap<String, Said>, fleet: Option<&Fleet>) -> Self {
+    pub(super) fn new(
+        tasks: &[TaskLink],
+        said: &BTreeMap<String, Said>,
+        fleet: Option<&Fleet>,
+        reserved: &Reserved,
+    ) -> Self {
         let Some(fleet) = fleet else { return Self::default() };
+        let interface = |task: &TaskLink| said.get(&task.name)?.interface.as_ref();
+        let attached: Vec<_> = tasks.iter().map(|task| (task, interface(task))).collect();
+        let isolation = Isolation::new(&attached, fleet, reserved);
+        let mut groups = fleet.groups.clone();
+        // A group whose rules name subnets is replaced by what it means in the task's VPC.
+        let mut localize = |id: String, vpc_id: &str| {
+            let expanded = fleet.groups.get(&id).and_then(|group| isolation.expand(group, vpc_id));
+            let Some((number, group)) = expanded else { return id };
+            let id = format!("{id}-{number}");
+            groups.insert(id.clone(), group);
+            id
+        };
         let entry = |task: &TaskLink| {
             let said = said.get(&task.name);
             let given = said.into_iter().flat_map(|said| &said.groups);
@@ -86,18 +110,21 @@ impl Filter {
             // Who is in no group that somebody made is not asked about.
             let made = Some(made.collect::<BTreeSet<String>>());
             let made = made.filter(|made| !made.iter().all(|id| connect::is_port_group(id)));
+            let vpc_id = interface(task).map_or("", |interface| &interface.vpc_id);
             Entry {
                 link: task.name.clone(),
                 address: task.address,
-                groups: made.unwrap_or_default(),
+                groups: made.into_iter().flatten().map(|id| localize(id, vpc_id)).collect(),
                 keeps_off_host: said.is_some_and(|said| said.keeps_off_host),
             }
         };
+        let tasks = tasks.iter().map(entry).collect();
         Self {
             range: Some(fleet.range),
             encrypted: fleet.encrypted,
-            tasks: tasks.iter().map(entry).collect(),
-            groups: fleet.groups.clone(),
+            tasks,
+            groups,
+            isolation,
             virtual_ips: VirtualIps::default(),
         }
     }
@@ -125,6 +152,7 @@ impl Filter {
             let members = self.groups.get(id).map(|group| group.members.as_slice()).unwrap_or_default();
             write_set(text, &set_name(id), "ipv4_addr", members.iter().map(ToString::to_string))?;
         }
+        self.isolation.write(text, range, &self.virtual_ips.addresses())?;
         writeln!(text, "\tchain spoofed {{")?;
         writeln!(text, "\t\ttype filter hook prerouting priority raw; policy accept;")?;
         // The links of tasks, and no others of Berth's.
@@ -133,8 +161,9 @@ impl Filter {
             "\t\tiifname \"berth*\" iifname != \"berth-*\" iifname . ip saddr != @addresses drop"
         )?;
         writeln!(text, "\t}}")?;
+        let routed = (!self.isolation.is_empty()).then(|| format!("@{ROUTED}"));
         if self.encrypted {
-            write_clear(text, range)?;
+            write_clear(text, &Vec::from_iter(routed.iter().cloned().chain([range.to_string()])))?;
         }
         let apart = self.tasks.iter().filter(|task| task.keeps_off_host);
         write_apart(text, apart.map(|task| format!("{:?}", task.link)).collect())?;
@@ -144,6 +173,10 @@ impl Filter {
         self.virtual_ips.write(text)?;
         writeln!(text, "\tchain outside {{")?;
         writeln!(text, "\t\ttype nat hook postrouting priority srcnat - 10; policy accept;")?;
+        if let Some(routed) = routed {
+            writeln!(text, "\t\tip daddr {routed} accept")?;
+            writeln!(text, "\t\tip saddr {routed} ip daddr != {range} masquerade")?;
+        }
         writeln!(text, "\t\tip saddr {range} ip daddr != {range} masquerade")?;
         writeln!(text, "\t}}")
     }
@@ -199,12 +232,14 @@ fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
 
 /// What is not encrypted goes nowhere, also while a tunnel is missing and another way would be found; and nobody is
 /// believed who comes another way.
-fn write_clear(text: &mut String, range: Block) -> std::fmt::Result {
+fn write_clear(text: &mut String, tasks: &[String]) -> std::fmt::Result {
     writeln!(text, "\tchain clear {{")?;
     writeln!(text, "\t\ttype filter hook forward priority filter - 15; policy accept;")?;
     for link in ["iifname", "oifname"] {
         for outward in ["!= \"berth*\"", &format!("{OVERLAY:?}")] {
-            writeln!(text, "\t\tip saddr {range} ip daddr {range} {link} {outward} drop")?;
+            for (from, to) in tasks.iter().flat_map(|from| tasks.iter().map(move |to| (from, to))) {
+                writeln!(text, "\t\tip saddr {from} ip daddr {to} {link} {outward} drop")?;
+            }
         }
     }
     writeln!(text, "\t}}")
@@ -230,6 +265,7 @@ fn conditions(rule: &Rule, address: &str) -> String {
         End::Addresses(block) if block.prefix() == 0 => String::new(),
         End::Addresses(block) => format!("ip {address} {block} "),
         End::Group(id) => format!("ip {address} @{} ", set_name(id)),
+        End::Set(name) => format!("ip {address} @{name} "),
     };
     let kind = match (rule.protocol, rule.ports) {
         (None, _) => String::new(),
@@ -237,13 +273,18 @@ fn conditions(rule: &Rule, address: &str) -> String {
         (Some(protocol), Some((from, to))) if from == to => format!("{protocol} dport {from} "),
         (Some(protocol), Some((from, to))) => format!("{protocol} dport {from}-{to} "),
     };
-    end + &kind
+    let icmp = match rule.icmp {
+        None => String::new(),
+        Some((kind, None)) => format!("icmp type {kind} "),
+        Some((kind, Some(code))) => format!("icmp type {kind} icmp code {code} "),
+    };
+    end + &kind + &icmp
 }
 
 fn named_group(rule: &Rule) -> Option<&String> {
     match &rule.end {
         End::Group(id) => Some(id),
-        End::Addresses(_) => None,
+        End::Addresses(_) | End::Set(_) => None,
     }
 }
 
@@ -265,7 +306,7 @@ mod tests {
     }
 
     fn rule(protocol: Option<&'static str>, ports: Option<(u16, u16)>, end: End) -> Rule {
-        Rule { protocol, ports, end }
+        Rule { protocol, ports, icmp: None, end }
     }
 
     fn anywhere() -> End {
@@ -293,18 +334,19 @@ mod tests {
             overlay_only: false,
             encrypted: false,
             groups: BTreeMap::from([("sg-1".to_owned(), web), ("sg-2".to_owned(), client)]),
+            vpcs: crate::network::vpc::Vpcs::default(),
         }
     }
 
     fn filter(groups: &[&str]) -> Filter {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
-        filter_of(Said { groups, keeps_off_host: false })
+        filter_of(Said { groups, ..Said::default() })
     }
 
     fn filter_of(said: Said) -> Filter {
         let task = task("aaaaaaaaaaaaaaaa", "100.64.0.1");
         let said = BTreeMap::from([(task.name.clone(), said)]);
-        Filter::new(std::slice::from_ref(&task), &said, Some(&fleet()))
+        Filter::new(std::slice::from_ref(&task), &said, Some(&fleet()), &Reserved::default())
     }
 
     #[test]
@@ -346,7 +388,7 @@ mod tests {
     fn where_everything_is_encrypted_nothing_passes_in_the_clear() {
         let fleet = Fleet { encrypted: true, ..fleet() };
         let task = task("aaaaaaaaaaaaaaaa", "100.64.0.1");
-        let script = Filter::new(&[task], &BTreeMap::new(), Some(&fleet)).script();
+        let script = Filter::new(&[task], &BTreeMap::new(), Some(&fleet), &Reserved::default()).script();
         let between = "ip saddr 100.64.0.0/10 ip daddr 100.64.0.0/10";
         for ways in
             ["iifname != \"berth*\"", "iifname \"berth-vx\"", "oifname != \"berth*\"", "oifname \"berth-vx\""]
@@ -358,7 +400,7 @@ mod tests {
 
     #[test]
     fn without_tasks_there_is_nothing() {
-        let empty = Filter::new(&[], &BTreeMap::new(), Some(&fleet()));
+        let empty = Filter::new(&[], &BTreeMap::new(), Some(&fleet()), &Reserved::default());
         assert!(empty.is_empty());
     }
 }

@@ -6,6 +6,8 @@ use std::net::Ipv4Addr;
 use berth_model::ec2::network::{Block, PublicKey};
 use berth_proto::agent::v1 as wire;
 
+use super::vpc::Vpcs;
+
 /// The network of all tasks, as far as this instance needs it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fleet {
@@ -21,6 +23,7 @@ pub(super) struct Fleet {
     pub(super) encrypted: bool,
     /// By id.
     pub(super) groups: BTreeMap<String, Group>,
+    pub(super) vpcs: Vpcs,
 }
 
 /// Another instance.
@@ -47,6 +50,8 @@ pub(super) struct Rule {
     /// `tcp`, `udp`, `icmp`; none is everything.
     pub(super) protocol: Option<&'static str>,
     pub(super) ports: Option<(u16, u16)>,
+    /// The type of ICMP messages, and their code.
+    pub(super) icmp: Option<(u8, Option<u8>)>,
     pub(super) end: End,
 }
 
@@ -56,6 +61,8 @@ pub(super) enum End {
     Addresses(Block),
     /// The tasks of the group with this id.
     Group(String),
+    /// The addresses in the nftables set with this name.
+    Set(String),
 }
 
 // === impl Fleet ===
@@ -80,6 +87,7 @@ impl Fleet {
             overlay_only: message.overlay_only,
             encrypted: message.encrypted,
             groups: groups.collect::<Result<_, String>>()?,
+            vpcs: Vpcs::from_message(message),
         })
     }
 
@@ -98,7 +106,8 @@ fn block(text: &str) -> Result<Block, String> {
 /// An id becomes part of a name in the rules: what could be anything else there is no id.
 fn id(text: &str) -> Result<String, String> {
     let is_plain = text.strip_prefix("sg-").is_some_and(|rest| {
-        !rest.is_empty() && rest.len() <= 17 && rest.bytes().all(|one| one.is_ascii_alphanumeric())
+        // The default group of the default VPC has the longest id.
+        !rest.is_empty() && rest.len() <= 20 && rest.bytes().all(|one| one.is_ascii_alphanumeric())
     });
     if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a valid security group ID")) }
 }
@@ -133,5 +142,9 @@ fn rule(message: &wire::SecurityGroupRule) -> Result<Rule, String> {
     } else {
         End::Group(id(&message.group_id)?)
     };
-    Ok(Rule { protocol, ports, end })
+    let byte =
+        |number: u32| u8::try_from(number).map_err(|_| format!("{number} is not an ICMP type or code"));
+    let code = message.icmp_code.map(byte).transpose()?;
+    let icmp = message.icmp_type.map(byte).transpose()?.map(|kind| (kind, code));
+    Ok(Rule { protocol, ports, icmp, end })
 }

@@ -126,6 +126,7 @@ impl Kernel {
         let mut routes = self.handle.route().get(all).execute();
         while let Some(message) = routes.try_next().await.map_err(read("routes"))? {
             observed.routes.extend(route(&message, &name));
+            observed.foreign.extend(foreign(&message));
         }
         for family in [AddressFamily::Inet, AddressFamily::Bridge] {
             let mut neighbours = self.handle.neighbours().get().set_address_family(family).execute();
@@ -326,6 +327,19 @@ fn route(message: &RouteMessage, name: &impl Fn(u32) -> Option<String>) -> Optio
     }
     let to = Block::around(to?, message.header.destination_prefix_length);
     Some(Route { to, via, link: link? })
+}
+
+/// What a route that is not ours leads to and through. Routes as wide as `0.0.0.0/1` stand in for the default route.
+fn foreign(message: &RouteMessage) -> impl Iterator<Item = Block> {
+    let prefix = message.header.destination_prefix_length;
+    let attributes = message.attributes.iter().filter(|_| message.header.protocol != PROTOCOL);
+    attributes.filter_map(move |attribute| match attribute {
+        RouteAttribute::Destination(RouteAddress::Inet(to)) if prefix >= 8 => {
+            Some(Block::around(*to, prefix))
+        }
+        RouteAttribute::Gateway(RouteAddress::Inet(via)) => Some(Block::around(*via, 32)),
+        _ => None,
+    })
 }
 
 fn note_neighbour(

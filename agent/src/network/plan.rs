@@ -23,6 +23,10 @@ pub(super) struct Wanted {
     pub(super) encrypted: bool,
     /// By which this host is known in tunnels, if it can have any.
     pub(super) public_key: Option<PublicKey>,
+    /// Addresses of tasks outside their instance's block, by that block.
+    pub(super) routed: BTreeMap<Block, Vec<Ipv4Addr>>,
+    /// Addresses of this host's tasks that get no route, because the host needs them for something else.
+    pub(super) hidden: BTreeSet<Ipv4Addr>,
 }
 
 /// What is, of ours; and the networks that this host is in.
@@ -37,6 +41,8 @@ pub(super) struct Observed {
     /// None: there are none, or none like those that are wanted.
     pub(super) tunnels: Option<Tunnels>,
     pub(super) subnets: Vec<Subnet>,
+    /// The destinations and gateways of routes that are not ours, without default routes.
+    pub(super) foreign: BTreeSet<Block>,
 }
 
 /// A link of ours.
@@ -130,7 +136,8 @@ pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
     let routes = observed.routes.difference(&tables.routes);
     let routes = routes.filter(|route| goes_alone(&route.link) && !stays(&route.link));
     // One to the same addresses is replaced in one step.
-    let routes = routes.filter(|route| tables.routes.iter().all(|new| new.to != route.to));
+    let destinations: BTreeSet<Block> = tables.routes.iter().map(|new| new.to).collect();
+    let routes = routes.filter(|route| !destinations.contains(&route.to));
     steps.extend(routes.cloned().map(Step::RemoveRoute));
     let neighbours = observed.neighbours.difference(&tables.neighbours);
     let neighbours = neighbours.filter(|one| goes_alone(&one.link) && !stays(&one.link));
@@ -181,7 +188,7 @@ fn tunnels(wanted: &Wanted, observed: &Observed, tables: &Tables) -> Option<Tunn
 
 fn tables(wanted: &Wanted, observed: &Observed) -> Tables {
     let mut tables = Tables::default();
-    for task in &wanted.tasks {
+    for task in wanted.tasks.iter().filter(|task| !wanted.hidden.contains(&task.address)) {
         let to = Block::around(task.address, 32);
         tables.routes.insert(Route { to, via: None, link: task.name.clone() });
         let (link, address) = (task.name.clone(), task.address);
@@ -191,6 +198,17 @@ fn tables(wanted: &Wanted, observed: &Observed) -> Tables {
         tables.add_peer(*peer, wanted, observed);
     }
     tables
+}
+
+// === impl Wanted ===
+
+impl Wanted {
+    /// The addresses of a peer's tasks. One that a task of this host still has stays here.
+    fn behind(&self, peer: Peer) -> BTreeSet<Block> {
+        let routed = self.routed.get(&peer.block).into_iter().flatten();
+        let remote = routed.filter(|address| self.tasks.iter().all(|task| task.address != **address));
+        remote.map(|address| Block::around(*address, 32)).chain([peer.block]).collect()
+    }
 }
 
 // === impl Step ===
@@ -228,9 +246,7 @@ impl Tables {
             !wanted.overlay_only && subnet.block.prefix() < 32 && subnet.block.contains(peer.address)
         };
         if let Some(subnet) = observed.subnets.iter().find(is_between) {
-            let (via, link) = (Some(peer.address), subnet.link.clone());
-            self.routes.insert(Route { to: peer.block, via, link });
-            return;
+            return self.add_routes(&wanted.behind(peer), Some(peer.address), &subnet.link);
         }
         if own.is_none() {
             // Who has no block has no end of the overlay.
@@ -240,7 +256,7 @@ impl Tables {
         let gateway = peer.block.first();
         let hardware = hardware_address(gateway);
         let link = OVERLAY.to_owned();
-        self.routes.insert(Route { to: peer.block, via: Some(gateway), link: link.clone() });
+        self.add_routes(&wanted.behind(peer), Some(gateway), OVERLAY);
         self.neighbours.insert(Neighbour { link, address: gateway, hardware });
         self.forwarding.insert(Forwarding { hardware, host: peer.address });
     }
@@ -251,9 +267,14 @@ impl Tables {
             return;
         };
         self.outward = Some(TUNNEL);
-        self.routes.insert(Route { to: peer.block, via: None, link: TUNNEL.to_owned() });
+        let blocks = wanted.behind(peer);
+        self.add_routes(&blocks, None, TUNNEL);
         let host = SocketAddrV4::new(peer.address, tunnel::PORT);
-        self.ends.insert(End { public_key, host, block: peer.block });
+        self.ends.insert(End { public_key, host, blocks });
+    }
+
+    fn add_routes(&mut self, blocks: &BTreeSet<Block>, via: Option<Ipv4Addr>, link: &str) {
+        self.routes.extend(blocks.iter().map(|to| Route { to: *to, via, link: link.to_owned() }));
     }
 }
 

@@ -42,12 +42,12 @@ pub(super) struct Tunnels {
 }
 
 /// The other end of a tunnel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
     pub(super) public_key: PublicKey,
     pub(super) host: SocketAddrV4,
     /// Whose addresses are there, and none else.
-    pub(super) block: Block,
+    pub(super) blocks: BTreeSet<Block>,
 }
 
 /// How the tunnels are set now; none when nobody can tell, or in a way in which they are never set here.
@@ -106,6 +106,15 @@ impl Identity {
     }
 }
 
+// === impl End ===
+
+impl End {
+    /// Its addresses as `wg` writes them.
+    fn allowed(&self) -> String {
+        self.blocks.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    }
+}
+
 // === impl Tunnels ===
 
 impl Tunnels {
@@ -117,10 +126,10 @@ impl Tunnels {
             _ => return None,
         };
         let end = |fields: Vec<&str>| match fields.as_slice() {
-            [public_key, "(none)", host, block, ..] => Some(End {
+            [public_key, "(none)", host, blocks, ..] => Some(End {
                 public_key: public_key.parse().ok()?,
                 host: host.parse().ok()?,
-                block: block.parse().ok()?,
+                blocks: blocks.split(',').map(|block| block.parse().ok()).collect::<Option<_>>()?,
             }),
             _ => None,
         };
@@ -131,7 +140,8 @@ impl Tunnels {
     fn script(&self, private_key: &str) -> String {
         let mut text =
             format!("[Interface]\nPrivateKey = {}\nListenPort = {}\n", private_key.trim(), self.port);
-        for End { public_key, host, block } in &self.ends {
+        for end in &self.ends {
+            let (public_key, host, block) = (end.public_key, end.host, end.allowed());
             write!(text, "[Peer]\nPublicKey = {public_key}\nEndpoint = {host}\nAllowedIPs = {block}\n")
                 .expect("a string takes everything");
         }
@@ -147,7 +157,7 @@ mod tests {
         let end = |number: u8| End {
             public_key: PublicKey::new([number; 32]),
             host: format!("10.0.0.{number}:7412").parse().unwrap(),
-            block: format!("100.64.{number}.0/24").parse().unwrap(),
+            blocks: [format!("100.64.{number}.0/24").parse().unwrap()].into(),
         };
         Tunnels { own: PublicKey::new([1; 32]), port: PORT, ends: [end(2), end(3)].into() }
     }
@@ -156,7 +166,7 @@ mod tests {
     fn dump(tunnels: &Tunnels) -> String {
         let own = format!("secret\t{}\t{}\toff\n", tunnels.own, tunnels.port);
         let line = |end: &End| {
-            format!("{}\t(none)\t{}\t{}\t1700000000\t92\t180\toff\n", end.public_key, end.host, end.block)
+            format!("{}\t(none)\t{}\t{}\t1700000000\t92\t180\toff\n", end.public_key, end.host, end.allowed())
         };
         own + &tunnels.ends.iter().map(line).collect::<String>()
     }
@@ -164,6 +174,11 @@ mod tests {
     #[test]
     fn tunnels_are_read_as_they_were_set() {
         assert_eq!(Tunnels::read(&dump(&tunnels())), Some(tunnels()));
+        let wider = dump(&tunnels()).replacen("100.64.2.0/24", "100.64.2.0/24,10.0.1.5/32", 1);
+        assert_eq!(
+            Tunnels::read(&wider).unwrap().ends.first().unwrap().allowed(),
+            "10.0.1.5/32,100.64.2.0/24"
+        );
     }
 
     #[test]
@@ -173,7 +188,6 @@ mod tests {
             ("(none)", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
             ("10.0.0.2:7412", "(none)"),
             ("100.64.2.0/24", "(none)"),
-            ("100.64.2.0/24", "100.64.2.0/24,10.0.0.0/8"),
             (text.as_str(), "(none)\t(none)\t0\toff\n"),
             (text.as_str(), ""),
         ];

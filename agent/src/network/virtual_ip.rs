@@ -24,6 +24,10 @@ impl VirtualIps {
         Self(services.filter_map(parse).collect())
     }
 
+    pub(super) fn addresses(&self) -> Vec<Ipv4Addr> {
+        self.0.keys().copied().collect()
+    }
+
     pub(super) fn write(&self, text: &mut String) -> std::fmt::Result {
         if self.0.is_empty() {
             return Ok(());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use berth_model::ec2::network::TASK_ENI;
+use berth_model::ec2::network::{TASK_ENI, VPC_CAPABILITY};
 use berth_model::ecs::task_definition::SECRET_FILES;
 use berth_model::ecs::view::fargate::SHARED;
 use berth_process::clock::Clock;
@@ -81,6 +81,7 @@ impl Default for Options {
             "ecs.capability.firelens.options.config.file",
             "ecs.capability.firelens.options.config.s3",
             TASK_ENI,
+            VPC_CAPABILITY,
             SHARED,
             SECRET_FILES,
         ];

@@ -2,7 +2,6 @@
 
 use berth_model::acm::seal_of;
 use berth_model::acm::validate::{self, Brought};
-use berth_model::core::error::{ApiError, Exception};
 use berth_proto::acm::v1 as pb;
 use berth_proto::acm::v1::certificates_server::Certificates;
 use tonic::Request;
@@ -13,6 +12,7 @@ use crate::api::handlers::{Answer, Handlers};
 pub mod acme;
 pub(super) mod definition;
 mod permissions;
+pub(super) mod private_ca;
 pub(crate) mod read;
 
 impl Certificates for Handlers {
@@ -47,13 +47,10 @@ impl Certificates for Handlers {
         request: Request<pb::RequestCertificateRequest>,
     ) -> Answer<pb::RequestCertificateResponse> {
         let shared = self.shared();
-        if !shared.parts.issues_certificates {
-            let text = "No ACME server is configured: start the controllers with --acme-directory, or import a \
-                 certificate.";
-            return Err(ApiError::new(Exception::Validation, text).into_status());
-        }
         let id = uuid(shared.parts.entropy.u128());
-        let ask = |request: &_, view: &_, admission: &mut _| validate::request(request, &id, view, admission);
+        let ask = |request: &_, view: &_, admission: &mut _| {
+            validate::request_beside(request, &id, (view, shared.parts.consensus.view().route53()), admission)
+        };
         let answer = self.decide(request, ask, |done| {
             Ok(pb::RequestCertificateResponse { certificate_arn: Some(done.subject) })
         });
@@ -70,7 +67,7 @@ impl Certificates for Handlers {
             let records = certificate.domain_validation_options.iter_mut();
             for record in records.filter_map(|option| option.resource_record.as_mut()) {
                 // Whatever is in it leads to the hosts with a proxy.
-                record.value = Some(format!("acm.{domain}."));
+                record.value.get_or_insert_with(|| format!("acm.{domain}."));
             }
             Ok(pb::DescribeCertificateResponse { certificate: Some(certificate) })
         });

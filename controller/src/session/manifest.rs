@@ -133,6 +133,7 @@ fn render(state: &State, task: &Task) -> pb::ManifestTask {
             .map(|network| groups(state, task, network))
             .unwrap_or_default(),
         keeps_off_host: fargate::is_one(task),
+        interface: task.scheduling.interface.as_ref().map(|interface| interface.to_message()),
         awaited_ports: instances::awaited_ports(state, task),
         search_domain: state.search_domain(task).unwrap_or_default().to_owned(),
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::core::id::Region;
+use berth_model::route53;
 use berth_model::servicediscovery::view::dns::Names;
 use berth_proto::agent::v1 as pb;
 use tokio::time::sleep;
@@ -14,14 +15,25 @@ use super::Sessions;
 /// Changes within this time are told together.
 const PACE: Duration = Duration::from_millis(50);
 
-/// The names of each region that has any; `None` is the deployment's own.
-pub(super) type All = Arc<BTreeMap<Option<Region>, Arc<Names>>>;
+/// What all sessions share.
+pub(super) type All = Arc<Directory>;
+
+/// The names of the deployment.
+#[derive(Default)]
+pub(super) struct Directory {
+    /// Those of each region that has any; `None` is the deployment's own.
+    regions: BTreeMap<Option<Region>, Arc<Names>>,
+    /// The name of the deployment's own region.
+    home: String,
+    hosted: route53::Tables,
+}
 
 /// What one session said of names.
 #[derive(Default)]
 pub(super) struct Told {
     /// The last of it.
     last: Option<Arc<Names>>,
+    hosted: route53::Tables,
     /// The agent answers for names.
     is_interested: bool,
 }
@@ -31,7 +43,7 @@ pub(super) struct Told {
 impl Told {
     /// Nothing yet, to an agent that says this of itself.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
-        Self { last: None, is_interested: hello.takes_names }
+        Self { is_interested: hello.takes_names, ..Self::default() }
     }
 
     /// What the session says now, if anything.
@@ -39,12 +51,17 @@ impl Told {
         if !self.is_interested {
             return None;
         }
-        let now = all.get(&region.cloned()).cloned().unwrap_or_default();
-        let news = match &self.last {
+        let now = all.regions.get(&region.cloned()).cloned().unwrap_or_default();
+        let mut news = match &self.last {
             Some(last) if Arc::ptr_eq(last, &now) => None,
             Some(last) => now.news(last),
             None => Some(now.whole()),
         };
+        if !all.hosted.is_identical(&self.hosted) {
+            let message = news.get_or_insert_with(|| now.unchanged());
+            all.hosted.add_news(&self.hosted, region.map_or(all.home.as_str(), Region::as_str), message);
+            self.hosted.clone_from(&all.hosted);
+        }
         self.last = Some(now);
         news
     }
@@ -65,12 +82,13 @@ impl Sessions {
             let all = named.map(|state| {
                 let (region, now) =
                     (state.region().cloned(), Names::of(state).guarded(state).with_balancers(state, &domain));
-                let same = before.get(&region).filter(|before| ***before == now).cloned();
+                let same = before.regions.get(&region).filter(|before| ***before == now).cloned();
                 (region, same.unwrap_or_else(|| Arc::new(now)))
             });
-            let all: BTreeMap<_, _> = all.collect();
+            let (home, hosted) = (view.scope().region.clone(), view.route53().clone());
+            let all = Directory { regions: all.collect(), home, hosted };
             self.names.send_if_modified(|known| {
-                let is_same = **known == all;
+                let is_same = known.regions == all.regions && known.hosted.is_identical(&all.hosted);
                 *known = Arc::new(all);
                 !is_same
             });

@@ -18,6 +18,11 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             context.state.certificates.insert(certificate.id.clone(), kept);
             APPLIED
         }
+        Command::CreateCa(_) if context.state.private_ca.is_some() => UNCHANGED,
+        Command::CreateCa(ca) => {
+            context.state.private_ca = Some(ca.clone());
+            APPLIED
+        }
         Command::Delete(id) => {
             let arn = arn(id, &context.state.scope);
             if context.state.certificate_users(&arn).next().is_some() {

@@ -7,11 +7,13 @@ use berth_proto::acm::v1 as pb;
 use crate::acm::limits::CERTIFICATES;
 use crate::acm::{self, Certificate, arn, in_use};
 use crate::command::Command;
+use crate::core::arn::fnv128;
 use crate::core::error::{ApiError, Exception};
 use crate::core::page::{self, Order, Page};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
+use crate::route53;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
@@ -19,6 +21,8 @@ use crate::validate::{Accepted, Admission, Decided, Listed};
 const NAMES: usize = 10;
 /// The keys that requested certificates get, and what is said of their options.
 const KEY_ALGORITHM: &str = "EC_prime256v1";
+const AWS_KEY_ALGORITHM: &str = "RSA_2048";
+const NOT_EXPORTABLE: &str = "DISABLED";
 const LOGGED: &str = "ENABLED";
 
 /// Source: ACM API, `ListCertificates.MaxItems`.
@@ -85,13 +89,24 @@ pub fn request(
     view: &State,
     admission: &Admission,
 ) -> Decided<String> {
-    let names = names(request)?;
+    request_beside(request, id, (view, view.route53()), admission)
+}
+
+/// The same in a region that does not hold the deployment's hosted zones.
+pub fn request_beside(
+    request: &pb::RequestCertificateRequest,
+    id: &str,
+    (view, hosted): (&State, &route53::Tables),
+    admission: &Admission,
+) -> Decided<String> {
+    let is_private = !admission.has_issuer;
+    let names = names(request, is_private)?;
     let unsupported =
         |what: &str| Err(ApiError::new(Exception::Validation, format!("{what} is not supported.")));
     if !["", "DNS", "HTTP"].contains(&request.validation_method()) {
         return unsupported(&format!("Validation method {}", request.validation_method()));
     }
-    if !["", KEY_ALGORITHM].contains(&request.key_algorithm()) {
+    if !["", KEY_ALGORITHM, AWS_KEY_ALGORITHM].contains(&request.key_algorithm()) {
         return unsupported(&format!("Key algorithm {} (use {KEY_ALGORITHM})", request.key_algorithm()));
     }
     let is_logged = |given: &pb::CertificateOptions| {
@@ -99,6 +114,9 @@ pub fn request(
     };
     if !request.options.as_ref().is_none_or(is_logged) {
         return unsupported("Disabling certificate transparency logging");
+    }
+    if request.options.as_ref().is_some_and(|given| !["", NOT_EXPORTABLE].contains(&given.export())) {
+        return unsupported("Exporting a certificate");
     }
     let token = request.idempotency_token();
     let is_same = |known: &&Certificate| {
@@ -116,8 +134,16 @@ pub fn request(
         ..pb::CertificateDetail::default()
     };
     let method = if request.validation_method() == "HTTP" { "HTTP" } else { "DNS" };
-    let asked =
-        acm::Request { names, method: method.to_owned(), token: token.to_owned(), ..acm::Request::default() };
+    let is_hosted = hosted.zones().any(|zone| names.iter().any(|name| zone.contains(name)));
+    let asked = acm::Request {
+        names,
+        method: method.to_owned(),
+        token: token.to_owned(),
+        is_private,
+        has_token_records: is_private || is_hosted,
+        key_algorithm: request.key_algorithm.clone().filter(|name| name == AWS_KEY_ALGORITHM),
+        ..acm::Request::default()
+    };
     let certificate = Certificate {
         id: id.to_owned(),
         spec: Wire::new(spec),
@@ -131,13 +157,13 @@ pub fn request(
 }
 
 /// The hosts that a certificate is requested for, each once.
-fn names(request: &pb::RequestCertificateRequest) -> Result<Vec<String>, ApiError> {
+fn names(request: &pb::RequestCertificateRequest, allows_wildcards: bool) -> Result<Vec<String>, ApiError> {
     let refuse = |text: String| Err(ApiError::new(Exception::Validation, text));
     let mut names: Vec<String> = Vec::new();
     for name in std::iter::once(request.domain_name())
         .chain(request.subject_alternative_names.iter().map(String::as_str))
     {
-        if name.starts_with("*.") {
+        if name.starts_with("*.") && !allows_wildcards {
             return refuse(format!(
                 "{name} cannot be requested: HTTP-01 validation does not support wildcard names. Import one instead."
             ));
@@ -148,7 +174,8 @@ fn names(request: &pb::RequestCertificateRequest) -> Result<Vec<String>, ApiErro
                 && !label.ends_with('-')
                 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
-        if name.len() > 253 || !name.contains('.') || !name.split('.').all(is_label) {
+        let host = name.strip_prefix("*.").unwrap_or(name);
+        if name.len() > 253 || !host.contains('.') || !host.split('.').all(is_label) {
             return refuse(format!("'{name}' is not a valid domain name, such as shop.example.com."));
         }
         let name = name.to_lowercase();
@@ -202,14 +229,21 @@ fn validations(certificate: &Certificate, now: Timestamp) -> Vec<pb::DomainValid
         domain_name: Some(name.clone()),
         validation_status: Some(status.to_owned()),
         validation_method: Some(request.method.clone()),
-        resource_record: Some(pb::ResourceRecord {
-            name: Some(format!("{name}.")),
-            r#type: Some("CNAME".to_owned()),
-            value: None,
-        }),
+        resource_record: Some(validation_record(request, name)),
     };
     let asked = certificate.request.iter();
     asked.flat_map(|request| request.names.iter().map(move |name| (request, name))).map(one).collect()
+}
+
+/// A token record is the same for a name and its wildcard, and for every certificate, as on AWS. Nothing reads it.
+fn validation_record(request: &acm::Request, name: &str) -> pb::ResourceRecord {
+    let host = name.strip_prefix("*.").unwrap_or(name);
+    let token = format!("_{:032x}", fnv128(host.as_bytes()));
+    pb::ResourceRecord {
+        name: Some(if request.has_token_records { format!("{token}.{host}.") } else { format!("{name}.") }),
+        r#type: Some("CNAME".to_owned()),
+        value: request.has_token_records.then(|| format!("{token}.acm-validations.berth.invalid.")),
+    }
 }
 
 fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::CertificateDetail {
@@ -223,6 +257,7 @@ fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::Certifi
         false => "PENDING_VALIDATION",
     };
     let is_requested = certificate.request.is_some();
+    let requested_algorithm = certificate.request.as_ref().and_then(|request| request.key_algorithm.clone());
     let changed_at = Some(certificate.imported_at.to_message()).filter(|_| certificate.is_issued());
     pb::CertificateDetail {
         in_use_by: view.certificate_users(&arn).map(|balancer| balancer.arn(view.scope())).collect(),
@@ -237,7 +272,9 @@ fn shown(certificate: &Certificate, view: &State, now: Timestamp) -> pb::Certifi
         domain_validation_options: validations(certificate, now),
         options: is_requested.then(|| pb::CertificateOptions {
             certificate_transparency_logging_preference: Some(LOGGED.to_owned()),
+            export: Some(NOT_EXPORTABLE.to_owned()),
         }),
+        key_algorithm: requested_algorithm.or_else(|| spec.key_algorithm.clone()),
         ..spec
     }
 }

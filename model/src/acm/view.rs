@@ -11,6 +11,11 @@ impl State {
         self.certificates.values().map(AsRef::as_ref)
     }
 
+    /// The private CA, once it has issued a certificate. Only the deployment's own region has it.
+    pub fn private_ca(&self) -> Option<&super::PrivateCa> {
+        self.private_ca.as_ref()
+    }
+
     /// The certificate of an ARN.
     pub fn certificate(&self, arn: &str) -> Option<&Certificate> {
         let id = arn.rsplit('/').next()?;

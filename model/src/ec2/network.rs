@@ -15,8 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::id::{InstanceId, TaskId};
 
+mod interface;
 mod public_key;
 
+pub use interface::{HOST_NETWORKS, Interface, Source, VPC_CAPABILITY, is_private, list_networks};
 pub use public_key::{ParsePublicKeyError, PublicKey};
 
 /// The attribute of an instance that can give its tasks addresses of their own. Source: ECS agent, `task-eni`.
@@ -54,7 +56,7 @@ pub struct Place {
 /// What a task with an address of its own was asked to be in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// As they were given; they say nothing here.
+    /// As they were given.
     pub subnets: Vec<String>,
     /// Ids or names of security groups.
     pub security_groups: Vec<String>,

@@ -1,5 +1,6 @@
 //! Keys by what refers to them: derived from the tables, and never stored.
 
+use core::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
@@ -22,6 +23,8 @@ pub(crate) struct Index {
     pub(crate) instances_by_cluster: OrdMap<ClusterName, OrdSet<InstanceId>>,
     /// Tasks that were started in the place of others.
     pub(crate) moved_by_cluster: OrdMap<ClusterName, OrdSet<TaskId>>,
+    /// Tasks with an address from their subnet, stopped ones included.
+    pub(crate) tasks_by_address: OrdSet<(Ipv4Addr, TaskId)>,
     /// DAEMON services, which every placement asks for.
     pub(crate) daemons: OrdSet<ServiceKey>,
 }
@@ -53,6 +56,9 @@ impl Index {
         if task.is_placed() {
             self.tasks_by_instance.entry(task.instance).or_default().insert(id);
         }
+        if let Some(address) = task.scheduling.interface.as_ref().and_then(|interface| interface.address()) {
+            self.tasks_by_address.insert((address, id));
+        }
         if task.is_queued() {
             self.queued_by_cluster.entry(task.cluster.clone()).or_default().insert(id);
         }
@@ -74,6 +80,9 @@ impl Index {
         }
         remove_from(&mut self.tasks_by_instance, &task.instance, id);
         self.leave_queue(task);
+        if let Some(address) = task.scheduling.interface.as_ref().and_then(|interface| interface.address()) {
+            self.tasks_by_address.remove(&(address, *id));
+        }
         if task.scheduling.replaces.is_some() {
             remove_from(&mut self.moved_by_cluster, &task.cluster, id);
         }

@@ -38,9 +38,6 @@ fn table() -> Table {
             name("none.prod", &["A"], Vec::new()),
             name("api.shop.example", &["A"], vec![instance("t5", 5, false)]),
         ],
-        gone: Vec::new(),
-        networks: Vec::new(),
-        gone_networks: Vec::new(),
         balancers: vec![
             wire::Name {
                 endpoint: "169.254.176.0".to_owned(),
@@ -48,6 +45,7 @@ fn table() -> Table {
             },
             name("own.elb.example", &["A"], vec![instance("", 9, false)]),
         ],
+        ..Default::default()
     })
 }
 

@@ -199,7 +199,11 @@ fn encrypted_peers_are_reached_through_tunnels_wherever_they_are() {
     assert!(settled.routes.len() == 2 && settled.routes.iter().all(|route| route.link == TUNNEL));
     assert!(settled.neighbours.is_empty(), "nobody has a hardware address there");
     let tunnels = settled.tunnels.expect("set");
-    let ends: Vec<_> = tunnels.ends.iter().map(|end| (end.host.to_string(), end.block.to_string())).collect();
+    let ends: Vec<_> = tunnels
+        .ends
+        .iter()
+        .map(|end| (end.host.to_string(), end.blocks.iter().map(Block::to_string).collect::<String>()))
+        .collect();
     let expected = [("10.0.0.2:7412", "100.64.1.0/24"), ("10.9.0.2:7412", "100.64.2.0/24")];
     assert_eq!(ends, expected.map(|(host, block)| (host.to_owned(), block.to_owned())));
 }
@@ -255,4 +259,25 @@ fn tunnels_go_with_the_last_peer_and_stay_while_nobody_has_spoken() {
     assert_eq!(plan(&unknown, &whole), []);
     let settled = settle(&encrypted(vec![task()], Vec::new()), whole);
     assert_eq!(settled.links.keys().collect::<Vec<_>>(), [TASK]);
+}
+
+#[test]
+fn an_address_from_a_subnet_takes_the_way_of_its_instance() {
+    let peers =
+        vec![keyed(peer("100.64.1.0/24", "10.0.0.2"), 2), keyed(peer("100.64.2.0/24", "10.9.0.2"), 3)];
+    let routed = BTreeMap::from([
+        (peers[0].block, vec![address("10.1.0.4")]),
+        (peers[1].block, vec![address("10.1.0.5")]),
+    ]);
+    let links = |observed: &Observed| {
+        Vec::from_iter(
+            observed.routes.iter().filter(|route| route.to.prefix() == 32).map(|route| route.link.clone()),
+        )
+    };
+    let open = settle(&Wanted { routed: routed.clone(), ..wanted(Vec::new(), peers.clone()) }, host());
+    assert_eq!(links(&open), ["eth0", OVERLAY]);
+    let tunnelled = settle(&Wanted { routed, ..encrypted(Vec::new(), peers.clone()) }, open.clone());
+    assert_eq!(links(&tunnelled), [TUNNEL; 2]);
+    assert!(tunnelled.tunnels.expect("set").ends.iter().all(|end| end.blocks.len() == 2));
+    assert!(links(&settle(&wanted(Vec::new(), peers), open)).is_empty());
 }

@@ -20,6 +20,7 @@ fn request(name: &str) -> pb::RequestCertificateRequest {
 #[test]
 fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
     let mut world = World::new();
+    world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
     let admission = world.admission();
     let again = validate::request(&request("SHOP.example"), "2", &world.state, &admission).expect("admitted");
@@ -41,6 +42,7 @@ fn what_is_asked_for_twice_is_issued_once_and_again_before_it_ends() {
 #[test]
 fn of_two_changes_at_once_one_is_made() {
     let mut world = World::new();
+    world.has_issuer = true;
     make(&mut world, |state, admission| validate::request(&request("shop.example"), "1", state, &*admission));
     let known = world.state.certificates().next().expect("made").clone();
     let put = |generation| {
@@ -56,10 +58,28 @@ fn of_two_changes_at_once_one_is_made() {
 #[test]
 fn only_hosts_that_can_be_asked_get_certificates() {
     let mut world = World::new();
+    world.has_issuer = true;
     let admission = world.admission();
     let wrong = ["*.shop.example", "shop", "shop..example", "-a.example", "a b.example", ""];
     for name in wrong {
         let said = verdict(validate::request(&request(name), "1", &world.state, &admission));
         assert!(said.starts_with("ValidationException"), "{name:?}: {said}");
     }
+}
+
+#[test]
+fn without_an_acme_server_a_name_and_its_wildcard_share_a_token_record() {
+    let mut world = World::new();
+    let both = pb::RequestCertificateRequest {
+        subject_alternative_names: vec!["*.shop.example".into()],
+        ..request("shop.example")
+    };
+    make(&mut world, |state, admission| validate::request(&both, "1", state, &*admission));
+    let certificate = world.state.certificates().next().expect("made");
+    let options = validate::validations(certificate, certificate.created_at);
+    assert!(certificate.is_private());
+    assert_eq!(options[0].resource_record, options[1].resource_record);
+    let name = options[0].resource_record.as_ref().expect("a record").name();
+    assert!(name.starts_with('_') && name.ends_with(".shop.example."), "{name}");
+    assert_eq!(command::Command::Acm(Command::Put(Box::new(certificate.clone()))).level(), 16);
 }

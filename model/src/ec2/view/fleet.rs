@@ -12,6 +12,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use self::groups::Groups;
+use self::vpcs::Vpcs;
 use crate::change::Change;
 use crate::core::id::{InstanceId, Region, Revision};
 use crate::ec2::network::{Addressing, Place};
@@ -22,6 +23,7 @@ mod groups;
 pub mod merge;
 #[cfg(test)]
 mod tests;
+mod vpcs;
 
 pub use merge::merge;
 
@@ -33,6 +35,7 @@ pub struct Fleet {
     addressing: Addressing,
     places: OrdMap<InstanceId, Place>,
     regions: BTreeMap<Option<Region>, Groups>,
+    vpcs: BTreeMap<Option<Region>, Vpcs>,
 }
 
 /// What an agent has to hear.
@@ -49,7 +52,13 @@ pub enum News {
 impl Fleet {
     /// Nobody yet.
     pub fn new(addressing: Addressing) -> Self {
-        Self { revision: 0, addressing, places: OrdMap::new(), regions: BTreeMap::new() }
+        Self {
+            revision: 0,
+            addressing,
+            places: OrdMap::new(),
+            regions: BTreeMap::new(),
+            vpcs: BTreeMap::new(),
+        }
     }
 
     /// As it is in this state, which is that of all regions.
@@ -60,6 +69,7 @@ impl Fleet {
                 fleet.follow_instance(region, instance.id);
             }
             fleet.follow_groups(region);
+            fleet.follow_vpcs(region);
         }
         fleet
     }
@@ -75,9 +85,11 @@ impl Fleet {
                     self.follow_instance(region, *id) || is_member
                 }
                 Change::Task { id, .. } => {
-                    self.regions.get_mut(&key).is_some_and(|groups| groups.follow(region, *id))
+                    let is_in_vpc = self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow(region, *id));
+                    self.regions.get_mut(&key).is_some_and(|groups| groups.follow(region, *id)) || is_in_vpc
                 }
                 Change::SecurityGroup(_) => self.follow_groups(region),
+                Change::Vpc => self.follow_vpcs(region),
                 Change::Cluster(_)
                 | Change::TaskDefinition(_)
                 | Change::Service(_)
@@ -86,8 +98,12 @@ impl Fleet {
                 | Change::Alarm(_)
                 | Change::Repository(_)
                 | Change::Group(_)
+                | Change::Job(_)
                 | Change::History => false,
             };
+        }
+        if changes.iter().any(|change| matches!(change, Change::Service(_))) {
+            is_touched |= self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow_services(region));
         }
         // What was changed before the state that this began with may be told again.
         self.revision = self.revision.max(revision);
@@ -105,6 +121,7 @@ impl Fleet {
     /// Whether it says the same, as of whatever revision.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.addressing, &self.places, &self.regions) == (other.addressing, &other.places, &other.regions)
+            && self.vpcs == other.vpcs
     }
 
     fn follow_instance(&mut self, region: &State, id: InstanceId) -> bool {
@@ -134,13 +151,25 @@ impl Fleet {
         true
     }
 
+    fn follow_vpcs(&mut self, region: &State) -> bool {
+        let (key, vpcs) = (region.region().cloned(), Vpcs::of(region));
+        if self.vpcs.get(&key) == vpcs.as_ref() {
+            return false;
+        }
+        match vpcs {
+            Some(vpcs) => self.vpcs.insert(key, vpcs),
+            None => self.vpcs.remove(&key),
+        };
+        true
+    }
+
     /// What the agent of an instance needs of it; none when its tasks have no addresses.
     pub fn whole(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
         let own = self.places.get(&instance)?;
         // An agent that knows nothing of encryption has no way to anybody either.
         let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
         let groups = self.groups(region).map(|groups| groups.whole(instance));
-        Some(pb::FleetNetwork {
+        let mut network = pb::FleetNetwork {
             generation: self.revision,
             range: self.addressing.range.to_string(),
             overlay_only: self.addressing.overlay_only,
@@ -148,7 +177,12 @@ impl Fleet {
             block: own.block.to_string(),
             peers: others.filter_map(|(_, place)| self.peer(place)).collect(),
             security_groups: groups.unwrap_or_default(),
-        })
+            ..pb::FleetNetwork::default()
+        };
+        if let Some(vpcs) = self.vpcs.get(&region.cloned()) {
+            vpcs.add_whole(instance, &mut network);
+        }
+        Some(network)
     }
 
     /// What the agent of an instance has to hear that was told what `told` says; none when that is still so.
@@ -163,6 +197,9 @@ impl Fleet {
         }
         let none = Groups::default();
         let (before, now) = (told.groups(region).unwrap_or(&none), self.groups(region).unwrap_or(&none));
+        now.add_news(before, instance, &mut delta);
+        let (key, none) = (region.cloned(), Vpcs::default());
+        let (before, now) = (told.vpcs.get(&key).unwrap_or(&none), self.vpcs.get(&key).unwrap_or(&none));
         now.add_news(before, instance, &mut delta);
         let is_same = delta == pb::FleetNetworkDelta::default();
         (!is_same).then_some(News::Delta(pb::FleetNetworkDelta { generation: self.revision, ..delta }))

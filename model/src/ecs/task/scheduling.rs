@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::id::TaskId;
 use crate::core::time::Timestamp;
+use crate::ec2::network::Interface;
 use crate::ecs::placement::{Decision, PlacementRules};
 use crate::volume::Attachment;
 
@@ -33,6 +34,9 @@ pub struct Scheduling {
     /// It may run only while its host holds a lease.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
+    /// Its place in a VPC. None for an ordinary task of the default VPC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interface: Option<Arc<Interface>>,
 }
 
 /// How a task waits for a place.

@@ -295,9 +295,9 @@ impl Endpoint<'_> {
     /// Who may connect, where security groups of the tasks say so: what comes through a proxy passes no other rules.
     fn sources(&self, view: &State, mapping: &ecs::PortMapping) -> Option<Vec<String>> {
         let network = self.service.spec.network_configuration.as_ref();
-        let groups = &network?.awsvpc_configuration.as_ref()?.security_groups;
+        let groups = crate::ec2::view::network::groups(view, network?.awsvpc_configuration.as_ref()?);
         let port = u16::try_from(mapping.container_port?).ok()?;
-        Reach::new(view, groups).sources(port, false)
+        Reach::new(view, &groups).sources(port, false)
     }
 }
 

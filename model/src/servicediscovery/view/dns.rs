@@ -101,8 +101,13 @@ impl Names {
             gone: Vec::new(),
             balancers: self.balancers.values().cloned().collect(),
             networks: self.networks.values().cloned().collect(),
-            gone_networks: Vec::new(),
+            ..wire::Names::default()
         }
+    }
+
+    /// An update that changes nothing.
+    pub fn unchanged(&self) -> wire::Names {
+        wire::Names { zones: self.zones.clone(), ..wire::Names::default() }
     }
 
     /// What is different for who knows others; none where nothing is.
@@ -122,6 +127,7 @@ impl Names {
             balancers,
             networks,
             gone_networks,
+            ..wire::Names::default()
         })
     }
 }

@@ -14,6 +14,8 @@ pub(super) struct Outward<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
 struct Wanted<'a> {
     port: u16,
     addresses: Vec<Ipv4Addr>,
+    /// The blocks of their subnets, which also stand for addresses from the task network.
+    subnets: Vec<Block>,
     groups: Vec<&'a str>,
 }
 
@@ -48,14 +50,15 @@ impl<'a> Outward<'a> {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let running = view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
+        let running = || view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
         let network = endpoint.service.spec.network_configuration.as_ref();
         let named = network.and_then(|network| network.awsvpc_configuration.as_ref());
-        let named = named.into_iter().flat_map(|network| &network.security_groups);
+        let named = named.into_iter().flat_map(|network| crate::ec2::view::network::groups(view, network));
         let wanted = Wanted {
             port,
-            addresses: running.filter_map(|task| view.address_of(task)).collect(),
-            groups: named.filter_map(|one| Some(view.security_group(one)?.id.as_str())).collect(),
+            addresses: running().filter_map(|task| view.address_of(task)).collect(),
+            subnets: running().filter_map(|task| task.scheduling.interface.as_ref()?.cidr).collect(),
+            groups: named.filter_map(|one| Some(view.security_group(&one)?.id.as_str())).collect(),
         };
         let may = |groups: &Vec<&SecurityGroup>| {
             groups.iter().flat_map(|group| &group.egress).any(|rule| wanted.is_let_out_by(rule))
@@ -74,9 +77,12 @@ impl Wanted<'_> {
         is_fitting
             && match &rule.peer {
                 // Which of them it will be, nobody knows yet.
-                Peer::Addresses(block) => self.addresses.iter().all(|address| block.contains(*address)),
+                Peer::Addresses(block) => {
+                    self.addresses.iter().all(|address| block.contains(*address))
+                        || (!self.subnets.is_empty() && self.subnets.iter().all(|cidr| block.holds(*cidr)))
+                }
                 Peer::Group(id) => self.groups.contains(&id.as_str()),
-                Peer::Ipv6(_) => false,
+                Peer::Ipv6(_) | Peer::PrefixList(_) => false,
             }
     }
 }
@@ -88,7 +94,7 @@ mod tests {
     #[test]
     fn a_rule_lets_out_to_ports_groups_and_addresses() {
         let address = |last| Ipv4Addr::new(10, 0, 0, last);
-        let wanted = Wanted { port: 80, addresses: vec![address(1), address(200)], groups: vec!["sg-1"] };
+        let wanted = Wanted { port: 80, addresses: vec![address(1), address(200)], subnets: Vec::new(), groups: vec!["sg-1"] };
         let to = |peer| Rule { peer, protocol: Protocol::Tcp, ports: Some((80, 81)), ..Rule::everything() };
         let block = |last, prefix| Peer::Addresses(Block::around(address(last), prefix));
         let rows = [

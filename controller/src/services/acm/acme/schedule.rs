@@ -71,7 +71,7 @@ fn due(issuing: &Issuing, timers: &mut BTreeMap<At, Timers>) -> Vec<(Work, At, T
     let (view, now) = (issuing.feed.view(), issuing.proposer.now());
     let (known, mut due) = (std::mem::take(timers), Vec::new());
     for region in view.every_region() {
-        for certificate in region.certificates().filter(|certificate| certificate.request.is_some()) {
+        for certificate in region.certificates().filter(|it| it.request.is_some() && !it.is_private()) {
             let at = (region.region().cloned(), certificate.id.clone());
             let own = known.get(&at).copied().unwrap_or_default();
             due.extend(own.work(certificate, now).map(|work| (work, at.clone(), own)));

@@ -34,7 +34,7 @@ pub(super) struct Groups {
 /// All hosts, from which proxies speak.
 const PROXIES: &str = "sg-proxies";
 
-type Counts<K, V> = OrdMap<K, OrdMap<V, u32>>;
+pub(super) type Counts<K, V> = OrdMap<K, OrdMap<V, u32>>;
 
 /// A task that is in groups.
 #[derive(Clone, Debug, PartialEq)]
@@ -177,12 +177,11 @@ impl Groups {
         let Shown { group, is_named } = shown;
         let members = self.members.get(&group.id).filter(|_| *is_named);
         // Tasks have no addresses of IPv6.
-        let rules = |all: &[Rule]| {
-            all.iter().filter(|rule| !matches!(rule.peer, Peer::Ipv6(_))).map(render).collect()
-        };
+        let rules = |all: &[Rule]| all.iter().filter(|rule| !rule.is_inert()).map(render).collect();
         pb::SecurityGroupRules {
             group_id: group.id.clone(),
-            name: group.name.clone(),
+            // Tasks can name only groups of the default VPC by name.
+            name: if group.vpc_id.is_none() { &group.name } else { &group.id }.clone(),
             ingress: rules(&group.ingress),
             egress: rules(&group.egress),
             members: written(members.into_iter().flat_map(OrdMap::keys).copied()),
@@ -229,29 +228,22 @@ impl Groups {
 /// A group that lets in the proxies of all hosts to one port.
 fn port_group(id: &str) -> SecurityGroup {
     let port = id.trim_start_matches(|sign: char| !sign.is_ascii_digit()).parse().ok();
-    let rule = Rule {
-        protocol: if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp },
-        ports: port.map(|port| (port, port)),
-        peer: Peer::Group(PROXIES.to_owned()),
-        description: String::new(),
-    };
+    let protocol = if id.starts_with(connect::UDP_PORT_GROUP) { Protocol::Udp } else { Protocol::Tcp };
+    let rule = Rule::new(protocol, port.map(|port| (port, port)), Peer::Group(PROXIES.to_owned()));
     SecurityGroup { ingress: vec![rule], ..nameless(id) }
 }
 
 fn nameless(id: &str) -> SecurityGroup {
-    SecurityGroup {
-        id: id.to_owned(),
-        name: id.to_owned(),
-        description: String::new(),
-        ingress: Vec::new(),
-        egress: Vec::new(),
-        generation: 0,
-        tags: BTreeMap::new(),
-    }
+    SecurityGroup { id: id.to_owned(), name: id.to_owned(), ..SecurityGroup::default() }
 }
 
 /// Counts one more, or one less. What is counted no more is not there.
-fn count<K: Ord + Clone, V: Ord + Clone>(counts: &mut Counts<K, V>, key: K, value: V, comes: bool) {
+pub(super) fn count<K: Ord + Clone, V: Ord + Clone>(
+    counts: &mut Counts<K, V>,
+    key: K,
+    value: V,
+    comes: bool,
+) {
     let of_key = counts.entry(key.clone()).or_default();
     let count = of_key.get(&value).copied().unwrap_or(0);
     match if comes { count + 1 } else { count.saturating_sub(1) } {

@@ -17,6 +17,11 @@ pub fn merge(known: &mut pb::FleetNetwork, delta: pb::FleetNetworkDelta) {
         .security_groups
         .retain(|group| !gone.contains(&*group.group_id) && !other.contains(&*group.group_id));
     known.security_groups.extend(delta.security_groups);
+    known.vpcs = delta.vpcs.or_else(|| known.vpcs.take());
+    let changed = delta.vpc_tasks.iter().map(|task| &task.task_id);
+    let replaced: BTreeSet<&String> = changed.chain(&delta.gone_vpc_tasks).collect();
+    known.vpc_tasks.retain(|task| !replaced.contains(&task.task_id));
+    known.vpc_tasks.extend(delta.vpc_tasks);
     for moves in delta.members {
         if let Some(group) = known.security_groups.iter_mut().find(|group| group.group_id == moves.group_id) {
             let left: BTreeSet<String> = moves.left.into_iter().collect();

@@ -52,10 +52,11 @@ impl World {
         };
         let group = SecurityGroup {
             tags: BTreeMap::new(),
+            vpc_id: None,
             id: format!("sg-{number}"),
             name: format!("group{number}"),
             description: String::new(),
-            ingress: vec![Rule { protocol: Protocol::Tcp, ports: None, peer, description: String::new() }],
+            ingress: vec![Rule::new(Protocol::Tcp, None, peer)],
             egress: Vec::new(),
             generation: self
                 .machine

@@ -9,7 +9,7 @@ use crate::core::id::{ClusterName, InstanceId};
 use crate::core::tag;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::ec2::network::{Addressing, Place, TASK_ENI};
+use crate::ec2::network::{Addressing, HOST_NETWORKS, Place, TASK_ENI};
 use crate::ecs::attribute::Attributes;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::resource::{Capacity, PortSet, Requirements};
@@ -64,6 +64,11 @@ pub fn from_hello(
     if !place.is_some_and(|place| addressing.connects(&place)) {
         // It is no place for tasks that need an address at which others reach them.
         attributes.remove(TASK_ENI);
+    }
+    if let Some(listed) = attributes.value(HOST_NETWORKS) {
+        // The agent does not know the task network before its first session.
+        let all = format!("{listed} {}", addressing.range);
+        attributes.put(HOST_NETWORKS, Some(all.trim()));
     }
     let (id, mut command) = offer(id, cluster, spec, (attributes, place), now)?;
     if let Command::RegisterInstance(offer) = &mut command {

@@ -1,11 +1,13 @@
 //! The address of a task as messages: ECS shows it as an attachment, and with every container.
 
-use berth_model::ec2::network::{self, Membership};
+use berth_model::ec2::network::{self, Membership, Source};
 use berth_model::ecs::task::{Task, TaskStatus};
 use berth_proto::ecs::v1 as pb;
 
 /// Source: ECS API, `Attachment.type`.
 const KIND: &str = "ElasticNetworkInterface";
+/// The detail, which is Berth's own, that says why a task's address is from the task network and not from its subnet.
+const OUTSIDE_SUBNET: &str = "addressOutsideSubnetReason";
 
 /// The interface of a task that has one of its own.
 pub(super) fn attachments(task: &Task) -> Vec<pb::Attachment> {
@@ -33,7 +35,16 @@ fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
         (_, None) if task.observed.report_version == 0 => "PRECREATED",
         (_, None) => "ATTACHING",
     };
-    let mut details = vec![("subnetId", membership.subnets.first().cloned().unwrap_or_default())];
+    let interface = task.scheduling.interface.as_deref();
+    let subnet = interface.map(|interface| &interface.subnet_id).or_else(|| membership.subnets.first());
+    let mut details = vec![("subnetId", subnet.cloned().unwrap_or_default())];
+    let reason = interface.and_then(|interface| match &interface.source {
+        Source::Instance(reason) => Some(reason.clone()),
+        Source::Subnet(given) => {
+            address.filter(|address| address != given).map(|_| format!("The address {given} is in use on its host."))
+        }
+    });
+    details.extend(reason.map(|reason| (OUTSIDE_SUBNET, reason)));
     if let Some(address) = address {
         let hardware = network::hardware_text(network::hardware_address(address));
         details.extend([

@@ -1,0 +1,222 @@
+//! The records of Route 53's hosted zones. Pure.
+//!
+//! A private zone is the whole truth for its VPCs. A public zone may be served elsewhere too, so what it lacks is forwarded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use berth_proto::agent::v1 as wire;
+use domain::base::Rtype;
+
+use super::table::suffixes;
+
+/// Multivalue record sets in a response. Source: Route 53 guide, "Multivalue answer routing".
+const MULTIVALUE: usize = 8;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Hosted {
+    /// By domain.
+    zones: BTreeMap<String, Vec<Zone>>,
+    /// The VPC of each of this host's tasks that has an address. It is empty for the default VPC.
+    clients: BTreeMap<Ipv4Addr, String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+struct Zone {
+    vpc_ids: Vec<String>,
+    /// A name that only has names below it has an entry without records.
+    names: BTreeMap<String, Vec<wire::HostedRecord>>,
+}
+
+/// What the hosted zones say to a query.
+#[derive(Debug, PartialEq)]
+pub(super) enum Found<'a> {
+    /// Record sets of the queried type, or a CNAME record, or an alias.
+    Records(Vec<&'a wire::HostedRecord>),
+    /// The name exists in this domain, without records of that type.
+    NoData(&'a str),
+    /// The name does not exist in this domain.
+    Missing(&'a str),
+}
+
+/// Applies an update to what was received before.
+pub(super) fn merge(told: &mut wire::Names, news: &mut wire::Names) {
+    fn key(record: &wire::HostedRecord) -> (&str, &str, u32, &str) {
+        (&record.zone_id, &record.name, record.kind, &record.set_identifier)
+    }
+    told.hosted = news.hosted.take().or_else(|| told.hosted.take());
+    let replaced: BTreeSet<_> = news.records.iter().chain(&news.gone_records).map(key).collect();
+    told.records.retain(|record| !replaced.contains(&key(record)));
+    told.records.append(&mut news.records);
+}
+
+// === impl Hosted ===
+
+impl Hosted {
+    pub(super) fn new(told: &wire::Names) -> Self {
+        let mut by_zone: BTreeMap<&str, BTreeMap<String, Vec<wire::HostedRecord>>> = BTreeMap::new();
+        for record in &told.records {
+            let names = by_zone.entry(&record.zone_id).or_default();
+            for name in suffixes(&record.name).skip(1) {
+                if !names.contains_key(name) {
+                    names.insert(name.to_owned(), Vec::new());
+                }
+            }
+            names.entry(record.name.clone()).or_default().push(record.clone());
+        }
+        let mut zones: BTreeMap<String, Vec<Zone>> = BTreeMap::new();
+        for zone in told.hosted.iter().flat_map(|hosted| &hosted.zones) {
+            let names = by_zone.remove(zone.id.as_str()).unwrap_or_default();
+            zones.entry(zone.domain.clone()).or_default().push(Zone { vpc_ids: zone.vpc_ids.clone(), names });
+        }
+        let clients =
+            told.clients.iter().filter_map(|(text, vpc_id)| Some((text.parse().ok()?, vpc_id.clone())));
+        Self { zones, clients: clients.collect() }
+    }
+
+    /// None if others have to be asked.
+    pub(super) fn find(&self, name: &str, kind: Rtype, client: Ipv4Addr, chance: u64) -> Option<Found<'_>> {
+        let vpc_id = self.clients.get(&client).map(String::as_str);
+        let candidates = || {
+            let domains = suffixes(name).filter_map(|suffix| self.zones.get_key_value(suffix));
+            domains.flat_map(|(domain, zones)| zones.iter().map(move |zone| (domain.as_str(), zone)))
+        };
+        let own =
+            candidates().find(|(_, zone)| zone.vpc_ids.iter().any(|id| id == vpc_id.unwrap_or_default()));
+        if let Some((domain, zone)) = own {
+            return Some(zone.sets(name).map_or(Found::Missing(domain), |sets| {
+                select(sets, kind, chance).map_or(Found::NoData(domain), Found::Records)
+            }));
+        }
+        if kind == Rtype::NS || kind == Rtype::SOA {
+            return None;
+        }
+        // A task in its host's network is in the default VPC, and also sees the records of all others.
+        let private = candidates().filter(|(_, zone)| vpc_id.is_none() && !zone.vpc_ids.is_empty());
+        private.chain(candidates().filter(|(_, zone)| zone.vpc_ids.is_empty())).find_map(|(domain, zone)| {
+            let sets = zone.sets(name)?;
+            // Clients query both address types, and some fail if another server denies that the name exists.
+            let is_address = |number: u32| [Rtype::A, Rtype::AAAA].map(code).contains(&number);
+            let has_other = is_address(code(kind)) && sets.iter().any(|set| is_address(set.kind));
+            select(sets, kind, chance)
+                .map(Found::Records)
+                .or_else(|| has_other.then_some(Found::NoData(domain)))
+        })
+    }
+}
+
+// === impl Zone ===
+
+impl Zone {
+    /// Those of the name, or of the wildcard below its closest existing ancestor. Source: RFC 4592, section 3.3.1.
+    fn sets(&self, name: &str) -> Option<&[wire::HostedRecord]> {
+        let closest = suffixes(name).find(|suffix| self.names.contains_key(*suffix))?;
+        let found =
+            if closest == name { self.names.get(name) } else { self.names.get(&format!("*.{closest}")) };
+        found.map(Vec::as_slice)
+    }
+}
+
+fn code(kind: Rtype) -> u32 {
+    kind.to_int().into()
+}
+
+/// The record sets for one response, by their routing policy.
+fn select(sets: &[wire::HostedRecord], kind: Rtype, chance: u64) -> Option<Vec<&wire::HostedRecord>> {
+    let mut fitting: Vec<_> =
+        sets.iter().filter(|set| [kind, Rtype::CNAME].map(code).contains(&set.kind)).collect();
+    let total: u64 = fitting.iter().filter_map(|set| set.weight).map(u64::from).sum();
+    let first = match chance.checked_rem(total) {
+        Some(point) => {
+            let mut sum = 0;
+            fitting.iter().position(|set| {
+                sum += u64::from(set.weight());
+                point < sum
+            })?
+        }
+        // If all weights are 0, all count the same.
+        None => usize::try_from(chance.checked_rem(u64::try_from(fitting.len()).ok()?)?).ok()?,
+    };
+    fitting.rotate_left(first);
+    fitting.truncate(if fitting[0].weight.is_some() { 1 } else { MULTIVALUE });
+    Some(fitting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(zone_id: &str, name: &str, weight: Option<u32>) -> wire::HostedRecord {
+        let set_identifier = weight.map(|weight| weight.to_string()).unwrap_or_default();
+        wire::HostedRecord {
+            zone_id: zone_id.into(),
+            name: name.into(),
+            kind: 1,
+            set_identifier,
+            weight,
+            ..Default::default()
+        }
+    }
+
+    fn told() -> wire::Names {
+        let zone = |id: &str, vpc_ids: Vec<String>| wire::HostedZone {
+            id: id.into(),
+            domain: "a.test".into(),
+            vpc_ids,
+        };
+        let mut records = vec![record("own", "db.a.test", None), record("own", "*.w.a.test", None)];
+        records.extend([record("own", "x.y.w.a.test", None), record("public", "www.a.test", None)]);
+        records.extend([0, 1, 3].map(|weight| record("public", "split.a.test", Some(weight))));
+        wire::Names {
+            hosted: Some(wire::HostedZones {
+                zones: vec![zone("own", vec!["vpc-1".into()]), zone("public", Vec::new())],
+            }),
+            records,
+            clients: [("10.0.0.1".into(), "vpc-1".into()), ("10.0.0.2".into(), "vpc-2".into())].into(),
+            ..Default::default()
+        }
+    }
+
+    fn outcome(told: &wire::Names, name: &str, kind: Rtype, client: u8, chance: u64) -> String {
+        match Hosted::new(told).find(&format!("{name}.a.test"), kind, Ipv4Addr::new(10, 0, 0, client), chance)
+        {
+            Some(Found::Records(sets)) => format!("{}{}", sets[0].zone_id, sets[0].set_identifier),
+            Some(Found::NoData(_)) => "no data".to_owned(),
+            Some(Found::Missing(_)) => "missing".to_owned(),
+            None => "forwarded".to_owned(),
+        }
+    }
+
+    #[test]
+    fn what_a_name_means_depends_on_the_vpc_of_the_client() {
+        // The third client is in its host's network.
+        let rows = [
+            ("db", Rtype::A, ["own", "forwarded", "own"]),
+            ("www", Rtype::A, ["missing", "public", "public"]),
+            ("www", Rtype::AAAA, ["missing", "no data", "no data"]),
+            ("www", Rtype::MX, ["missing", "forwarded", "forwarded"]),
+            ("p.q.w", Rtype::A, ["own", "forwarded", "own"]),
+            ("y.w", Rtype::A, ["no data", "forwarded", "forwarded"]),
+            ("z.y.w", Rtype::A, ["missing", "forwarded", "forwarded"]),
+        ];
+        for (name, kind, expected) in rows {
+            assert_eq!(
+                [1, 2, 3].map(|client| outcome(&told(), name, kind, client, 0)),
+                expected,
+                "{name} {kind}"
+            );
+        }
+    }
+
+    #[test]
+    fn weights_divide_the_responses_and_updates_replace_record_sets() {
+        let mut all = told();
+        let chosen =
+            |all: &wire::Names| [0, 1, 2, 3].map(|chance| outcome(all, "split", Rtype::A, 2, chance));
+        assert_eq!(chosen(&all), ["public1", "public3", "public3", "public3"]);
+        let gone_records = [1, 3].map(|weight| record("public", "split.a.test", Some(weight))).to_vec();
+        merge(&mut all, &mut wire::Names { gone_records, ..Default::default() });
+        assert_eq!(chosen(&all), ["public0"; 4]);
+    }
+}

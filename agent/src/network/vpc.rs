@@ -1,0 +1,138 @@
+//! What controllers say of VPCs, and which of their addresses this host must leave alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use berth_model::ec2::network::Block;
+use berth_proto::agent::v1 as wire;
+use berth_proto::agent::v1::vpc_listener::Scope;
+
+/// The VPCs of the region, as far as this instance needs them. The default VPC has an empty id.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Vpcs {
+    /// By id.
+    pub(super) subnets: BTreeMap<String, Subnet>,
+    pub(super) listeners: Vec<Listener>,
+    pub(super) tasks: Vec<Task>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Subnet {
+    pub(super) vpc_id: String,
+    pub(super) cidr: Block,
+    /// The block of the VPC that contains it.
+    pub(super) vpc_cidr: Block,
+    pub(super) has_way_out: bool,
+    pub(super) has_balancer: bool,
+}
+
+/// A port that proxies serve.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Listener {
+    /// None: every address of every host.
+    pub(super) address: Option<Ipv4Addr>,
+    pub(super) port: u16,
+    pub(super) scope: Scope,
+    pub(super) vpc_id: String,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Task {
+    pub(super) address: Ipv4Addr,
+    pub(super) subnet_id: String,
+    /// The block of its instance, if its address needs a route of its own.
+    pub(super) via: Option<Block>,
+}
+
+/// Addresses that mean something else on this host. A route to a task must never hide one of them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reserved {
+    /// The networks that this host is in or has a route to, and its gateways.
+    pub(super) networks: BTreeSet<Block>,
+    /// Its controllers and DNS servers.
+    pub(super) servers: BTreeSet<Ipv4Addr>,
+    /// Other hosts.
+    pub(super) peers: BTreeSet<Ipv4Addr>,
+}
+
+// === impl Vpcs ===
+
+impl Vpcs {
+    /// An entry that cannot be read is left out, which only ever blocks traffic.
+    pub(super) fn from_message(message: &wire::FleetNetwork) -> Self {
+        let subnet = |subnet: &wire::VpcSubnet| {
+            let read = Subnet {
+                vpc_id: subnet.vpc_id.clone(),
+                cidr: subnet.cidr.parse().ok()?,
+                vpc_cidr: subnet.vpc_cidr.parse().ok()?,
+                has_way_out: subnet.has_way_out,
+                has_balancer: subnet.has_balancer,
+            };
+            Some((subnet.subnet_id.clone(), read))
+        };
+        let listener = |listener: &wire::VpcListener| {
+            Some(Listener {
+                address: listener.address.parse().ok(),
+                port: u16::try_from(listener.port).ok()?,
+                scope: listener.scope(),
+                vpc_id: listener.vpc_id.clone(),
+            })
+        };
+        let task = |task: &wire::VpcTask| {
+            let (address, via) = (task.address.parse().ok()?, task.via_block.parse().ok());
+            Some(Task { address, subnet_id: task.subnet_id.clone(), via })
+        };
+        Self {
+            subnets: message.vpcs.iter().flat_map(|layout| &layout.subnets).filter_map(subnet).collect(),
+            listeners: message
+                .vpcs
+                .iter()
+                .flat_map(|layout| &layout.listeners)
+                .filter_map(listener)
+                .collect(),
+            tasks: message.vpc_tasks.iter().filter_map(task).collect(),
+        }
+    }
+
+    /// The tasks whose addresses can be used on this host.
+    pub(super) fn usable<'a>(&'a self, reserved: &'a Reserved) -> impl Iterator<Item = &'a Task> {
+        self.tasks.iter().filter(|task| task.via.is_none() || !reserved.contains(task.address))
+    }
+
+    /// The addresses that need a route, by the block of their instance.
+    pub(super) fn routes(&self, reserved: &Reserved) -> BTreeMap<Block, Vec<Ipv4Addr>> {
+        let mut routes: BTreeMap<Block, Vec<Ipv4Addr>> = BTreeMap::new();
+        for (via, address) in self.usable(reserved).filter_map(|task| Some((task.via?, task.address))) {
+            routes.entry(via).or_default().push(address);
+        }
+        routes
+    }
+}
+
+// === impl Reserved ===
+
+impl Reserved {
+    pub(super) fn contains(&self, address: Ipv4Addr) -> bool {
+        self.servers.contains(&address)
+            || self.peers.contains(&address)
+            || self.networks.iter().any(|network| network.contains(address))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_route_hides_a_network_a_server_or_a_host() {
+        let (via, address) = ("100.64.1.0/24".parse().unwrap(), |third| Ipv4Addr::new(10, 0, third, 5));
+        let task = |third| Task { address: address(third), subnet_id: String::new(), via: Some(via) };
+        let vpcs = Vpcs { tasks: (0..4).map(task).collect(), ..Vpcs::default() };
+        let reserved = Reserved {
+            networks: ["10.0.0.0/24".parse().unwrap()].into(),
+            servers: [address(1)].into(),
+            peers: [address(2)].into(),
+        };
+        assert_eq!(vpcs.routes(&reserved), [(via, vec![address(3)])].into());
+    }
+}

@@ -1,0 +1,179 @@
+//! What the REST protocols share: the method and the path select an operation, and the path and the query carry fields.
+//!
+//! The routes come from the schema's `http`, `http_query` and `http_header` options. The service is the one that the
+//! request is signed for.
+
+use std::sync::LazyLock;
+
+use berth_proto::DESCRIPTOR_SET;
+use http::request::Parts;
+use http::{HeaderMap, StatusCode};
+use percent_encoding::percent_decode_str;
+use prost_reflect::{DescriptorPool, MessageDescriptor};
+use serde_json::{Map, Value};
+
+use super::schema::{Many, Schema, Shape};
+use super::sigv4::Authorization;
+use super::target::Operation;
+use crate::services;
+use crate::services::definition::AwsService;
+
+/// How one operation is addressed.
+pub(super) struct Route {
+    pub(super) service: &'static AwsService,
+    pub(super) operation: &'static Operation,
+    /// The status of a successful response.
+    pub(super) status: StatusCode,
+    /// Response headers, each with the JSON name of its field.
+    pub(super) headers: Vec<(String, String)>,
+    method: String,
+    /// A literal, or `{Field}`.
+    segments: Vec<String>,
+    /// Query parameters, each with the JSON name of its field.
+    parameters: Vec<(String, String)>,
+}
+
+static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(routes);
+
+/// The signing name in a request's signature.
+pub(super) fn signed_for(headers: &HeaderMap) -> Option<&str> {
+    Authorization::of(headers).ok().map(|authorization| authorization.service)
+}
+
+/// The route of a request.
+pub(super) fn route(request: &Parts) -> Option<&'static Route> {
+    let (service, given) = (signed_for(&request.headers)?, segments(request.uri.path()));
+    ROUTES.iter().find(|route| {
+        let fits = |(own, given): (&String, &&str)| own == given || label(own).is_some();
+        route.service.signing_name == service
+            && route.method == request.method.as_str()
+            && route.segments.len() == given.len()
+            && route.segments.iter().zip(&given).all(fits)
+    })
+}
+
+/// The route of an operation.
+pub(super) fn route_of(operation: &Operation) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.operation.path == operation.path)
+}
+
+/// The fields in the path and the query of a request, by JSON name.
+pub(super) fn bound(operation: &Operation, request: &Parts) -> Map<String, Value> {
+    let mut fields = Map::new();
+    let Some(route) = route_of(operation) else { return fields };
+    let labels = route.segments.iter().zip(segments(request.uri.path()));
+    let labels =
+        labels.filter_map(|(own, given)| Some((label(own)?, percent_decode_str(given).decode_utf8_lossy())));
+    let query = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
+    let parameters = query.filter_map(|(name, text)| {
+        let (_, field) = route.parameters.iter().find(|(parameter, _)| *parameter == name)?;
+        Some((field.as_str(), text))
+    });
+    let message = Schema::get().at(operation.input);
+    for (name, text) in labels.chain(parameters) {
+        let Some(member) = message.by_json_name(name) else { continue };
+        let value = scalar(&member.shape, &text);
+        if member.many == Many::One {
+            fields.insert(name.to_owned(), value);
+        } else if let Value::Array(items) = fields.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
+            items.push(value);
+        }
+    }
+    fields
+}
+
+/// Text as the JSON value of a field. Text of the wrong kind stays text, which the JSON reader rejects.
+pub(super) fn scalar(shape: &Shape, text: &str) -> Value {
+    let typed = match shape {
+        Shape::Int32 | Shape::Int64 => text.trim().parse::<i64>().ok().map(Value::from),
+        Shape::Double => text.trim().parse::<f64>().ok().map(Value::from),
+        Shape::Bool => text.trim().parse::<bool>().ok().map(Value::from),
+        _ => None,
+    };
+    typed.unwrap_or_else(|| text.into())
+}
+
+/// Clients differ in whether they end a path with a slash.
+fn segments(path: &str) -> Vec<&str> {
+    path.trim_matches('/').split('/').collect()
+}
+
+fn label(segment: &str) -> Option<&str> {
+    segment.strip_prefix('{')?.strip_suffix('}')
+}
+
+fn routes() -> Vec<Route> {
+    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let option = |name: &str| {
+        pool.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares it")
+    };
+    let bindings = |message: MessageDescriptor, name: &str| -> Vec<(String, String)> {
+        let option = option(name);
+        let binding = |field: prost_reflect::FieldDescriptor| {
+            let name = field.options().get_extension(&option).as_str()?.to_owned();
+            (!name.is_empty()).then(|| (name, field.json_name().to_owned()))
+        };
+        message.fields().filter_map(binding).collect()
+    };
+    let http = option("http");
+    let route = |method: prost_reflect::MethodDescriptor| {
+        let text = method.options().get_extension(&http).as_str()?.to_owned();
+        let mut words = text.split_whitespace();
+        let (verb, path) = (words.next()?, words.next()?);
+        let service = services::of_package(method.parent_service().package_name())?.aws.as_ref()?;
+        Some(Route {
+            service,
+            operation: service.operation(method.name())?,
+            status: words.next().and_then(|status| status.parse().ok()).unwrap_or(StatusCode::OK),
+            headers: bindings(method.output(), "http_header"),
+            method: verb.to_owned(),
+            segments: segments(path).into_iter().map(str::to_owned).collect(),
+            parameters: bindings(method.input(), "http_query"),
+        })
+    };
+    pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).filter_map(route).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn routed(service: &str, method: &str, uri: &str) -> Option<(&'static str, Value)> {
+        let signature = format!(
+            "AWS4-HMAC-SHA256 Credential=K/20260101/us-east-1/{service}/aws4_request, SignedHeaders=host, Signature=0"
+        );
+        let request = http::Request::builder().method(method).uri(uri).header("authorization", signature);
+        let (request, ()) = request.body(()).unwrap().into_parts();
+        let operation = route(&request)?.operation;
+        Some((&operation.name, bound(operation, &request).into()))
+    }
+
+    #[test]
+    fn the_method_and_the_path_select_the_operation_and_carry_fields() {
+        assert_eq!(
+            routed("route53", "GET", "/2013-04-01/hostedzone/%2Fhostedzone%2FZ1/rrset?name=%2A.a&other=1"),
+            Some((
+                "ListResourceRecordSets",
+                json!({"HostedZoneId": "/hostedzone/Z1", "StartRecordName": "*.a"})
+            ))
+        );
+        assert_eq!(
+            routed("route53", "POST", "/2013-04-01/hostedzone/Z1/rrset/"),
+            Some(("ChangeResourceRecordSets", json!({"HostedZoneId": "Z1"})))
+        );
+        assert_eq!(routed("route53", "PUT", "/2013-04-01/hostedzone/Z1"), None);
+        assert_eq!(routed("ecs", "GET", "/2013-04-01/hostedzone"), None);
+    }
+
+    #[test]
+    fn every_label_is_a_field() {
+        for route in ROUTES.iter() {
+            let message = Schema::get().at(route.operation.input);
+            for name in route.segments.iter().filter_map(|segment| label(segment)) {
+                assert!(message.by_json_name(name).is_some(), "{}: {name}", route.operation.name);
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Issues and renews the certificates that were requested while no ACME server was configured.
+//!
+//! The CA is used for nothing else: whoever may request a certificate must not get one that controllers or proxies trust.
+
+use std::time::Duration;
+
+use berth_model::acm::{self, CA_SEAL, Certificate, PrivateCa, seal_of};
+use berth_model::command::{Command, Rejection};
+use berth_model::core::time::Timestamp;
+use berth_model::core::wire::Wire;
+use berth_model::state::State;
+use berth_process::telemetry::chain;
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use tokio::time::{sleep, timeout};
+
+use super::read::fit;
+use crate::client::Job;
+use crate::proposer::ProposeError;
+
+const DAY: Duration = Duration::from_secs(86_400);
+/// Source: ACM user guide, "Certificate characteristics".
+const LIFETIME: Duration = Duration::from_secs(395 * 86_400);
+const CA_LIFETIME: Duration = Duration::from_secs(30 * 365 * 86_400);
+/// The shortest and the longest time between two looks at the certificates.
+const PAUSE: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_secs(60);
+/// The pause after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+/// Source: RFC 5280, `ub-common-name`.
+const COMMON_NAME_BYTES: usize = 64;
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error("cannot sign the certificate")]
+    Sign(#[from] rcgen::Error),
+    #[error("cannot decrypt the key of the private CA")]
+    Sealed,
+    #[error("the certificate cannot be used: {0}")]
+    Unusable(String),
+    #[error("cannot store the certificate")]
+    Propose(#[from] ProposeError),
+}
+
+/// Runs for as long as this controller leads.
+pub(crate) async fn run(job: Job) {
+    let mut views = job.feed.views();
+    loop {
+        let (view, now) = (views.borrow_and_update().clone(), job.proposer.now());
+        let mut pause = PAUSE;
+        for region in view.every_region() {
+            for certificate in region.certificates().filter(|it| it.is_private() && it.is_due(now)) {
+                match issue(&job, region, certificate).await {
+                    Ok(()) | Err(Error::Propose(ProposeError::Rejected(Rejection::Stale { .. }))) => {}
+                    Err(error @ Error::Propose(_)) => {
+                        tracing::debug!(certificate = certificate.id, error = %chain(&error), "will issue again");
+                        pause = RETRY;
+                    }
+                    Err(error) => {
+                        tracing::warn!(certificate = certificate.id, error = %chain(&error), "cannot issue a certificate");
+                        pause = PERIOD;
+                    }
+                }
+            }
+        }
+        sleep(pause).await;
+        if matches!(timeout(PERIOD, views.changed()).await, Ok(Err(_))) {
+            return;
+        }
+    }
+}
+
+/// Without a CA it only creates that. The change of the state then starts the next round.
+async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(), Error> {
+    let (shared, view, now) = (job.handlers.shared(), job.feed.view(), job.proposer.now());
+    let seal = |subject: &str, key: &str| shared.authenticator.seal(subject, key, &shared.parts.entropy);
+    let Some(ca) = view.private_ca() else {
+        let (certificate_pem, key_pem) = create(view.cluster_id(), now)?;
+        let ca = PrivateCa { certificate_pem, sealed_key: seal(CA_SEAL, &key_pem) };
+        job.proposer.propose(Command::Acm(acm::Command::CreateCa(ca))).await?;
+        return Ok(());
+    };
+    let ca_key = shared.authenticator.unseal(CA_SEAL, &ca.sealed_key).ok_or(Error::Sealed)?;
+    let names = certificate.request.iter().flat_map(|request| &request.names).cloned().collect();
+    let (body, key) = sign(names, (&ca.certificate_pem, &ca_key), now)?;
+    let read = fit(body, ca.certificate_pem.clone(), key).map_err(|error| Error::Unusable(error.message))?;
+    let mut spec = read.spec;
+    spec.domain_name.clone_from(&certificate.spec.domain_name);
+    let issued = Certificate {
+        spec: Wire::new(spec),
+        body_pem: read.body_pem,
+        chain_pem: read.chain_pem,
+        sealed_key: seal(&seal_of(&certificate.id), &read.key_pem),
+        imported_at: now,
+        generation: certificate.generation + 1,
+        ..certificate.clone()
+    };
+    job.proposer.propose(region.addressed(Command::Acm(acm::Command::Put(Box::new(issued))))).await?;
+    tracing::info!(certificate = certificate.id, "the private CA issued a certificate");
+    Ok(())
+}
+
+/// The certificate and the key of a new CA.
+fn create(deployment: &str, now: Timestamp) -> Result<(String, String), rcgen::Error> {
+    let (key, mut params) = (KeyPair::generate()?, valid(Vec::new(), now, CA_LIFETIME)?);
+    params.distinguished_name.push(DnType::CommonName, format!("Berth private CA {deployment:.8}"));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
+}
+
+/// A server certificate and its key.
+fn sign(
+    names: Vec<String>,
+    (ca, ca_key): (&str, &str),
+    now: Timestamp,
+) -> Result<(String, String), rcgen::Error> {
+    let issuer = Issuer::from_ca_cert_pem(ca, KeyPair::from_pem(ca_key)?)?;
+    let common = names.first().filter(|name| name.len() <= COMMON_NAME_BYTES).cloned();
+    let (key, mut params) = (KeyPair::generate()?, valid(names, now, LIFETIME)?);
+    params.distinguished_name.push(DnType::CommonName, common.unwrap_or_else(|| "Berth".to_owned()));
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
+    Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
+}
+
+/// It is valid from the day before, for clients whose clocks are behind.
+fn valid(names: Vec<String>, now: Timestamp, lifetime: Duration) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(names)?;
+    let since_epoch =
+        Duration::from_secs(u64::try_from(now.minus(DAY).unix_ms() / 1_000).unwrap_or_default());
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1) + since_epoch;
+    params.not_after = params.not_before + lifetime;
+    Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_due_again_when_a_third_of_its_life_is_left() {
+        let now = Timestamp::from_unix_ms(1_700_000_000_000);
+        let (ca, ca_key) = create("0123456789", now).unwrap();
+        let (body, key) = sign(vec!["*.shop.example".to_owned()], (&ca, &ca_key), now).unwrap();
+        let read = fit(body, ca, key).unwrap();
+        assert_eq!(
+            (read.spec.domain_name(), read.spec.issuer()),
+            ("*.shop.example", "CN=Berth private CA 01234567")
+        );
+        let request = Some(acm::Request::default());
+        let issued = Certificate {
+            spec: Wire::new(read.spec),
+            body_pem: read.body_pem,
+            request,
+            ..Default::default()
+        };
+        assert_eq!([260, 265].map(|days| issued.is_due(now.plus(DAY * days))), [false, true]);
+    }
+}

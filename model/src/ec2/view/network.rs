@@ -1,0 +1,153 @@
+//! Tasks in VPCs: which subnet a task is in, which address it gets, and whom a CIDR block in a rule means.
+//!
+//! No two tasks of a region that have not stopped have the same address, whatever their VPCs.
+
+use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
+
+use berth_proto::ecs::v1 as pb;
+
+use super::subnet::includes;
+use super::vpc::{self, SubnetInfo};
+use crate::core::id::TaskId;
+use crate::ec2::network::{Block, HOST_NETWORKS, Interface, Source, is_private};
+use crate::ec2::vpc::{Subnet, Vpc};
+use crate::ecs::container_instance::InstanceStatus;
+use crate::ecs::task::Task;
+use crate::state::State;
+
+#[cfg(test)]
+mod tests;
+
+/// Addresses at the start of a subnet that no task gets. Nor does it get the last. Source: VPC user guide, "Subnet CIDR blocks".
+const RESERVED: u32 = 4;
+
+/// The subnet that a task is in. None for a task without an interface of its own, and for subnet ids from elsewhere.
+pub fn subnet_of(view: &State, task: &Task) -> Option<SubnetInfo> {
+    match &task.scheduling.interface {
+        Some(interface) => vpc::subnet(view, &interface.subnet_id),
+        None => choose_subnet(view, task),
+    }
+}
+
+/// The interface of a task that is being placed. None for an ordinary task of the default VPC.
+pub(crate) fn interface(view: &State, task: &Task) -> Option<Interface> {
+    let subnet = special_subnet(view, task)?;
+    let source = match subnet.cidr.filter(|_| !subnet.is_default_vpc) {
+        None => Source::Instance("The subnet is in the default VPC.".to_owned()),
+        Some(cidr) => match overlap(view, &subnet.vpc_id, cidr) {
+            Some(reason) => Source::Instance(reason),
+            None => free_address(view, cidr, task.id).map_or_else(
+                || Source::Instance(format!("The subnet's block {cidr} has no free address.")),
+                Source::Subnet,
+            ),
+        },
+    };
+    let vpc_id = if subnet.is_default_vpc { String::new() } else { subnet.vpc_id };
+    Some(Interface { vpc_id, subnet_id: subnet.id, cidr: subnet.cidr, source })
+}
+
+/// Whether a task needs an agent that knows VPCs.
+pub(crate) fn needs_vpc_support(view: &State, task: &Task) -> bool {
+    special_subnet(view, task).is_some()
+}
+
+/// Why new tasks of a subnet get addresses from the task network and not from `cidr`, the subnet's block.
+pub fn overlap(view: &State, vpc_id: &str, cidr: Block) -> Option<String> {
+    let whole = vpc_block(view, vpc_id, cidr).unwrap_or(cidr);
+    if !is_private(whole) {
+        return Some(format!("The VPC's block {whole} is not a private range."));
+    }
+    if let Some(network) = host_network(view, whole) {
+        return Some(format!("The VPC's block {whole} overlaps {network}, which hosts use."));
+    }
+    let other = &holders(view, whole).find(|task| !task.is_stopped())?.scheduling.interface.as_ref()?.vpc_id;
+    (other != vpc_id).then(|| format!("The VPC's block {whole} is in use by tasks of {other}."))
+}
+
+/// The block of a VPC that contains another block.
+pub fn vpc_block(view: &State, vpc_id: &str, inner: Block) -> Option<Block> {
+    view.vpcs().get::<Vpc>(vpc_id)?.cidrs.iter().map(|(_, cidr)| *cidr).find(|cidr| cidr.holds(inner))
+}
+
+/// The addresses that a block means in a rule of a VPC's group: the tasks of the subnets that it contains, and the block
+/// itself unless it names subnets of the VPC and hosts use the same addresses. `vpc_id` is empty for the default VPC.
+pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
+    let mut subnets = view.vpcs().all::<Subnet>();
+    if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.holds(cidr))) {
+        return vec![block];
+    }
+    let is_ambiguous = vpc_block(view, vpc_id, block).is_some() && host_network(view, block).is_some();
+    let literal = Some(block).filter(|_| !is_ambiguous);
+    let member = |task: &Task| {
+        let interface = task.scheduling.interface.as_ref().filter(|it| it.vpc_id == vpc_id)?;
+        let address =
+            task.observed.address.filter(|_| interface.cidr.is_some_and(|cidr| block.holds(cidr)))?;
+        literal.is_none_or(|literal| !literal.contains(address)).then(|| Block::around(address, 32))
+    };
+    let members = view.tasks().filter(|task| !task.is_stopped()).filter_map(|task| member(task));
+    members.chain(literal).collect()
+}
+
+/// The security groups of tasks with this configuration: in a created VPC, its default group if none are named.
+pub fn groups(view: &State, given: &pb::AwsVpcConfiguration) -> Vec<String> {
+    let vpc_id = vpc::vpc_of_subnets(view, given.subnets.iter().map(String::as_str));
+    if given.security_groups.is_empty() && vpc_id != vpc::default_vpc_id(view) {
+        return vec![vpc::default_group(view, &vpc_id)];
+    }
+    given.security_groups.clone()
+}
+
+fn special_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
+    if !view.vpcs().has_resources() {
+        return None;
+    }
+    choose_subnet(view, task).filter(|subnet| subnet.cidr.is_some() || !subnet.has_way_out)
+}
+
+/// One in the zone of the task's host. Tasks are spread over subnets that fit equally well.
+fn choose_subnet(view: &State, task: &Task) -> Option<SubnetInfo> {
+    let given = task.network.as_ref()?.subnets.iter().filter_map(|id| vpc::subnet(view, id));
+    let host = view.instance(task.instance);
+    let rank = |subnet: &SubnetInfo| {
+        let is_allowed = host.is_some_and(|host| includes(view, &subnet.id, host));
+        (is_allowed, host.is_some_and(|host| host.zone() == subnet.zone))
+    };
+    let mut ranked: Vec<_> = given.map(|subnet| (rank(&subnet), subnet)).collect();
+    let best = ranked.iter().map(|(rank, _)| *rank).max()?;
+    ranked.retain(|(rank, _)| *rank == best);
+    let at = usize::try_from(task.id.number() % u128::try_from(ranked.len()).ok()?).ok()?;
+    Some(ranked.swap_remove(at).1)
+}
+
+/// A network that hosts use and that overlaps a block.
+fn host_network(view: &State, block: Block) -> Option<Block> {
+    let hosts = view.instances().filter(|host| host.status != InstanceStatus::Inactive);
+    let mut lists = BTreeSet::new();
+    for host in hosts {
+        // Older agents list no networks.
+        let own = host.network.iter().flat_map(|place| [Block::around(place.address, 32), place.block]);
+        let mut own = own.chain(host.address.map(|address| Block::around(address, 32)));
+        if let Some(network) = own.find(|network| network.overlaps(block)) {
+            return Some(network);
+        }
+        lists.extend(host.attributes.value(HOST_NETWORKS));
+    }
+    let mut listed = lists.into_iter().flat_map(str::split_whitespace).filter_map(|text| text.parse().ok());
+    listed.find(|network: &Block| network.overlaps(block))
+}
+
+/// The tasks that have or had an address of a block, by address.
+fn holders(view: &State, block: Block) -> impl Iterator<Item = &Task> {
+    let from = view.index.tasks_by_address.range((block.first(), TaskId::new(0))..);
+    let within = from.take_while(move |(address, _)| block.contains(*address));
+    within.filter_map(move |(_, id)| view.task(*id).map(AsRef::as_ref))
+}
+
+/// The search starts at a place that follows from the task's id, so an address is seldom given again soon.
+fn free_address(view: &State, cidr: Block, task: TaskId) -> Option<Ipv4Addr> {
+    let count = u32::try_from(cidr.len()).ok()?.checked_sub(RESERVED + 1).filter(|count| *count > 0)?;
+    let start = u32::try_from(task.number() % u128::from(count)).ok()?;
+    let address = |step| Ipv4Addr::from_bits(cidr.first().to_bits() + RESERVED + (start + step) % count);
+    (0..count).map(address).find(|address| holders(view, Block::around(*address, 32)).all(Task::is_stopped))
+}

@@ -1,0 +1,116 @@
+//! Which address a task gets, and which agents hear of it.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::command::{Command, Outcome};
+use crate::core::id::InstanceId;
+use crate::ec2::network::{Addressing, Membership, Place, VPC_CAPABILITY};
+use crate::ec2::view::fleet::{Fleet, News, merge};
+use crate::ec2::vpc::{Association, Kind, Resource};
+use crate::ecs::command::StartTasks;
+use crate::fixture::{self, Machine};
+
+/// Two hosts in 192.168.0.0/24, an old one, and VPCs with one subnet each.
+fn machine() -> Machine {
+    let mut machine = Machine::new();
+    machine.define(&fixture::definition("web", 1, 1, 1));
+    for number in 1..=3_u8 {
+        let mut host = fixture::instance(number.into(), "", 1024, 1024);
+        let block = Block::around(Ipv4Addr::new(100, 64, number, 0), 24);
+        host.network = Some(Place { address: Ipv4Addr::new(192, 168, 0, number), block, public_key: None });
+        if number < 3 {
+            host.attributes.put(VPC_CAPABILITY, None);
+            host.attributes.put(HOST_NETWORKS, Some("172.17.0.0/16 192.168.0.0/24"));
+        }
+        machine.register(host);
+    }
+    for (name, first) in
+        [("a", "10.0.0.0"), ("b", "10.0.0.0"), ("docker", "172.17.0.0"), ("public", "8.8.0.0")]
+    {
+        let [whole, own] = [16, 28].map(|prefix| Block::around(first.parse().unwrap(), prefix));
+        let none = Association { id: String::new(), target: String::new() };
+        let vpc = Vpc {
+            cidrs: vec![(String::new(), whole)],
+            main_table: none.clone(),
+            default_acl: String::new(),
+            default_group: format!("sg-{name}"),
+            tenancy: String::new(),
+            dns_support: true,
+            dns_hostnames: true,
+            usage_metrics: false,
+        };
+        put(&mut machine, name, vpc);
+        put(&mut machine, name, Subnet::new(format!("vpc-{name}"), Some(own), "a".to_owned(), none));
+    }
+    machine
+}
+
+fn put<T: Kind>(machine: &mut Machine, name: &str, spec: T) {
+    let resource = Resource::new(format!("{}-{name}", T::PREFIX), spec).untyped();
+    machine.state.vpcs.resources.insert(resource.id.clone(), Arc::new(resource));
+}
+
+/// None if the host was refused.
+fn start(machine: &mut Machine, number: u128, on: u128, subnet: &str) -> Option<Source> {
+    let mut task = fixture::task(number, on, &fixture::definition("web", 1, 1, 1), "family:web");
+    task.network =
+        Some(Arc::new(Membership { subnets: vec![format!("subnet-{subnet}")], ..Membership::default() }));
+    let outcome = machine.must(Command::StartTasks(StartTasks { service: None, tasks: vec![task] }));
+    assert!(matches!(outcome, Outcome::Started { .. }));
+    let task = machine.state.task(TaskId::new(number))?;
+    assert_eq!(task.network.as_ref()?.security_groups, [format!("sg-{subnet}")]);
+    Some(task.scheduling.interface.as_ref()?.source.clone())
+}
+
+fn reason(source: Option<Source>) -> String {
+    let Some(Source::Instance(reason)) = source else { panic!("{source:?}") };
+    reason
+}
+
+#[test]
+fn tasks_get_distinct_addresses_until_the_subnet_is_full() {
+    let mut machine = machine();
+    // All begin their search at the same place.
+    let given: Vec<_> = (1..=11).map(|number| start(&mut machine, number * 11, 1, "a")).collect();
+    assert_eq!(
+        given,
+        Vec::from_iter((4..=14).map(|last| Some(Source::Subnet(Ipv4Addr::new(10, 0, 0, last)))))
+    );
+    assert!(reason(start(&mut machine, 1, 1, "a")).contains("no free address"));
+    machine.end(TaskId::new(22));
+    assert_eq!(start(&mut machine, 2, 2, "a"), given[1]);
+}
+
+#[test]
+fn a_block_that_others_use_gives_no_addresses_and_an_old_agent_gets_no_task() {
+    let mut machine = machine();
+    assert!(reason(start(&mut machine, 1, 1, "docker")).contains("overlaps 172.17.0.0/16"));
+    assert!(reason(start(&mut machine, 2, 1, "public")).contains("not a private range"));
+    assert!(matches!(start(&mut machine, 3, 1, "a"), Some(Source::Subnet(_))));
+    assert!(reason(start(&mut machine, 4, 1, "b")).contains("in use by tasks of vpc-a"));
+    machine.end(TaskId::new(3));
+    assert!(matches!(start(&mut machine, 5, 1, "b"), Some(Source::Subnet(_))));
+    assert_eq!(start(&mut machine, 6, 3, "b"), None);
+}
+
+#[test]
+fn a_host_hears_of_a_vpcs_tasks_only_while_it_runs_one() {
+    let (mut machine, host) = (machine(), InstanceId::new(2));
+    let mut told = Fleet::of(&machine.state, Addressing::DEFAULT);
+    let mut known = told.whole(None, host).expect("it has a block");
+    let mut heard = |machine: &Machine| {
+        let now = Fleet::of(&machine.state, Addressing::DEFAULT);
+        if let Some(News::Delta(delta)) = now.news(&told, None, host) {
+            merge(&mut known, delta);
+        }
+        told = now;
+        Vec::from_iter(known.vpc_tasks.iter().map(|task| task.via_block.clone()))
+    };
+    start(&mut machine, 1, 1, "a");
+    assert!(heard(&machine).is_empty());
+    start(&mut machine, 2, 2, "a");
+    assert_eq!(heard(&machine), ["100.64.1.0/24", "100.64.2.0/24"]);
+    machine.end(TaskId::new(2));
+    assert!(heard(&machine).is_empty());
+}

@@ -1,0 +1,10 @@
+//! Hosted zones and record sets.
+
+use crate::apply::{APPLIED, Context};
+use crate::command::Reply;
+use crate::route53::Command;
+
+pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    context.state.route53 = context.state.route53.after(command)?;
+    APPLIED
+}

@@ -1,0 +1,81 @@
+//! Hosted zones as the resolvers of a region get them.
+
+use berth_proto::agent::v1 as wire;
+use imbl::ordmap::DiffItem;
+
+use crate::ec2::subnet;
+use crate::route53::{Key, RecordSet, Tables, Zone, record};
+use crate::state::State;
+
+// === impl State ===
+
+impl State {
+    /// Hosted zones. Only the deployment's own region has any.
+    pub fn route53(&self) -> &Tables {
+        &self.route53
+    }
+}
+
+// === impl Tables ===
+
+impl Tables {
+    /// Whether these are the same tables. It takes constant time, and may miss that a copy is equal.
+    pub fn is_identical(&self, other: &Self) -> bool {
+        (self.is_empty() && other.is_empty())
+            || (self.zones.ptr_eq(&other.zones) && self.records.ptr_eq(&other.records))
+    }
+
+    /// Adds what differs from `told` to a message for an agent in a region.
+    pub fn add_news(&self, told: &Self, region: &str, news: &mut wire::Names) {
+        if !self.zones.ptr_eq(&told.zones) && self.zones != told.zones {
+            let zones = self.zones().filter_map(|zone| visible(zone, region)).collect();
+            news.hosted = Some(wire::HostedZones { zones });
+        }
+        for item in told.records.diff(&self.records) {
+            match item {
+                DiffItem::Add(key, set) | DiffItem::Update { new: (key, set), .. } => {
+                    news.records.push(served(key, set));
+                }
+                DiffItem::Remove(key, set) => news.gone_records.push(identity(key, set)),
+            }
+        }
+    }
+}
+
+fn visible(zone: &Zone, region: &str) -> Option<wire::HostedZone> {
+    let default = subnet::id("vpc", region);
+    let here = zone.vpcs.iter().filter(|vpc| vpc.region == region);
+    let vpc_ids: Vec<String> =
+        here.map(|vpc| if vpc.id == default { String::new() } else { vpc.id.clone() }).collect();
+    (!zone.is_private() || !vpc_ids.is_empty()).then(|| wire::HostedZone {
+        id: zone.id.clone(),
+        domain: zone.name.clone(),
+        vpc_ids,
+    })
+}
+
+fn identity(key: &Key, set: &RecordSet) -> wire::HostedRecord {
+    wire::HostedRecord {
+        zone_id: key.0.clone(),
+        name: record::plain(set.name()),
+        kind: record::number(set.r#type()).unwrap_or_default().into(),
+        set_identifier: set.set_identifier().to_owned(),
+        ..wire::HostedRecord::default()
+    }
+}
+
+fn served(key: &Key, set: &RecordSet) -> wire::HostedRecord {
+    let values = || set.resource_records.iter().map(|one| one.value());
+    let alias = set.alias_target.as_ref().map(|alias| alias.dns_name());
+    // CDK and the AWS console put this prefix before the name of a load balancer.
+    let alias = alias.map(|name| name.strip_prefix("dualstack.").unwrap_or(name));
+    let target = alias.or_else(|| values().next().filter(|_| set.r#type() == "CNAME"));
+    wire::HostedRecord {
+        ttl_s: u32::try_from(set.ttl()).unwrap_or_default(),
+        values: values().filter_map(|value| record::data(set.r#type(), value)).collect(),
+        target: target.map(|name| record::plain(name.trim())).unwrap_or_default(),
+        is_alias: alias.is_some(),
+        weight: set.weight.and_then(|weight| u32::try_from(weight).ok()),
+        ..identity(key, set)
+    }
+}

@@ -1,0 +1,27 @@
+//! VPCs in the data plane, and Route 53.
+
+use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::{require_aws_clients, require_hosts};
+
+use crate::clients::Clients;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hosted_zones_and_their_records_are_created_listed_and_deleted() {
+    crate::run("route53.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn vpcs_give_addresses_and_names_and_are_isolated() {
+    let Some(python) = require_aws_clients() else { return };
+    if !require_hosts() {
+        return;
+    }
+    let fleet = Fleet::builder().controllers(1).agents(2).zones(&["a"]).on_hosts().start().await;
+    let mut proxies = Vec::new();
+    for agent in 0..2 {
+        proxies.push(fleet.start_proxy_beside(agent).await.expect("a proxy"));
+    }
+    Clients::new(&python, &fleet).run("vpc_traffic.py").await;
+    drop(proxies);
+    fleet.finish().await;
+}
