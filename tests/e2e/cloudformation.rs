@@ -57,7 +57,7 @@ async fn a_template_serves_requests_and_a_crash_fails_its_stack_with_the_reason(
     aws("cloudformation delete-stack --stack-name web").await.unwrap();
     until("one stack is deleted and the other rolled back", LATER, async || {
         let stacks = fleet.berth(&["stack", "list"]).await?;
-        ensure!(stacks.contains("ROLLBACK_COMPLETE") && !stacks.contains("web"), "{stacks}");
+        ensure!(stacks.contains("ROLLBACK_COMPLETE") && !stacks.contains("\nweb "), "{stacks}");
         Ok(())
     })
     .await;

@@ -134,7 +134,11 @@ const TASK_SET: Spec = Spec {
         "taskSet",
     )),
     id: Path("id"),
-    attributes: &[("Id", Id), ("_Arn", Path("taskSetArn"))],
+    attributes: &[("Id", Id)],
+    note: |properties| {
+        properties.contains_key("Tags").then_some("A task set keeps the tags of its creation.")
+    },
+    tags: None,
     parts: &[Update(
         "Scale",
         Call("UpdateTaskSet", |r| {
