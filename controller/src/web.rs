@@ -23,6 +23,15 @@ pub(crate) enum Error {
     Timeout,
 }
 
+/// What becomes of the body of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Body {
+    /// It is read, and must not exceed [`WEB_ANSWER_BYTES`].
+    Read,
+    /// Only the status and the headers count.
+    Ignored,
+}
+
 /// Gets what is at a URL, or, with a body in JSON, posts it there.
 pub(crate) async fn ask(web: &Web, url: &str, body: Option<String>) -> Result<(StatusCode, Bytes), Error> {
     let request = match &body {
@@ -36,10 +45,11 @@ pub(crate) async fn ask(web: &Web, url: &str, body: Option<String>) -> Result<(S
 
 /// Sends a request to the server that it names, and gives the answer.
 pub(crate) async fn exchange(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-    tokio::time::timeout(WEB_TIMEOUT, send(web, request)).await.map_err(|_elapsed| Error::Timeout)?
+    tokio::time::timeout(WEB_TIMEOUT, send(web, request, Body::Read)).await.map_err(|_elapsed| Error::Timeout)?
 }
 
-async fn send(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+/// As [`exchange`], without a timeout.
+pub(crate) async fn send(web: &Web, request: Request<Bytes>, wanted: Body) -> Result<Response<Bytes>, Error> {
     let (mut head, body) = request.into_parts();
     let uri = std::mem::take(&mut head.uri);
     let host = uri.host().ok_or(Error::Url)?;
@@ -57,6 +67,9 @@ async fn send(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Err
     let exchange = async {
         let response = sender.send_request(Request::from_parts(head, Full::new(body))).await?;
         let (head, body) = response.into_parts();
+        if wanted == Body::Ignored {
+            return Ok(Response::from_parts(head, Bytes::new()));
+        }
         let body = Limited::new(body, WEB_ANSWER_BYTES).collect().await;
         let body = body.map_err(|error| Error::Body(error.to_string()))?.to_bytes();
         Ok(Response::from_parts(head, body))

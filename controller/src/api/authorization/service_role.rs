@@ -1,0 +1,31 @@
+//! Whether the role of an event target may do something that is not a call of the API, such as invoking a webhook.
+
+use berth_model::access::role_name;
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+
+use super::Resource;
+use super::evaluate::{Identity, denial};
+use super::needs::{Need, Rule};
+use crate::api::audit::record::Verdict;
+
+/// Only the role's policies count, as for a session of `Client::assume`, which checks the trust policy. Returns the denial.
+pub(crate) fn check(
+    role_arn: &str,
+    action: &str,
+    resource: Resource,
+    home: &View,
+    deployment: &View,
+    now: Timestamp,
+) -> Result<(), String> {
+    let mut identity = Identity::of_role(role_name(role_arn), "delivery", deployment);
+    (identity.is_unrestricted, identity.is_audited) = (false, false);
+    identity.context.set_time(now);
+    identity.context.set("aws:RequestedRegion", home.scope().region.as_str());
+    identity.context.set("aws:ResourceAccount", home.scope().account.as_str());
+    identity.context.set("aws:SecureTransport", "true");
+    let check = identity.check(Need { action: action.to_owned(), resource, rule: Rule::Policies });
+    check
+        .filter(|it| it.verdict == Verdict::Denied)
+        .map_or(Ok(()), |check| Err(denial(&identity.arn, &check)))
+}

@@ -1,0 +1,326 @@
+//! One attempt of a delivery: its input, its role, the call of its target, and whether to retry.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use berth_model::core::arn::fnv128;
+use berth_model::core::error::ApiError;
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::events::inbox::{self, Custom};
+use berth_model::events::input::{Input, Predefined};
+use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem};
+use berth_model::events::target::{Destination, Retry};
+use berth_model::events::{Command, view};
+use berth_model::logs::{self, Position};
+use berth_model::state::View;
+use berth_proto::peer::v1 as peer;
+use futures::FutureExt as _;
+use serde_json::Value;
+
+use super::limits::{ATTEMPT_TIMEOUT, CAPACITY_WAIT};
+use super::permissions;
+use super::webhook::{self, Tokens};
+use crate::api::authorization::{Resource, resources, service_role};
+use crate::client::{Caller, Failure, Job};
+use crate::services::sns;
+
+/// The error code for a cluster that has no container instances.
+const NO_INSTANCES: &str = "NO_CONTAINER_INSTANCES";
+
+/// Makes attempts.
+pub(super) struct Courier {
+    job: Job,
+    tokens: Tokens,
+}
+
+/// One attempt in progress.
+struct Call<'a> {
+    job: &'a Job,
+    origin: &'a Origin,
+    delivery: &'a Delivery,
+    source_arn: String,
+    deployment: View,
+    /// The region of the target.
+    there: View,
+}
+
+/// Why an attempt failed.
+struct Setback {
+    failure: Failure,
+    /// The target asked not to be retried sooner.
+    wait: Duration,
+    /// It is not retried later than this after the event, whatever the retry policy allows.
+    horizon: Option<Duration>,
+}
+
+// === impl Courier ===
+
+impl Courier {
+    pub(super) fn new(job: Job) -> Self {
+        Self { job, tokens: Tokens::default() }
+    }
+
+    /// Never panics, and ends within [`ATTEMPT_TIMEOUT`].
+    pub(super) async fn attempt(
+        &self,
+        region: Option<&Region>,
+        origin: &Origin,
+        delivery: &Delivery,
+    ) -> Attempt {
+        let call = AssertUnwindSafe(Box::pin(self.deliver(region, origin, delivery))).catch_unwind();
+        let setback = match tokio::time::timeout(ATTEMPT_TIMEOUT, call).await {
+            Ok(Ok(Ok(tasks))) => return Attempt::Delivered(tasks),
+            Ok(Ok(Err(setback))) => setback,
+            Ok(Err(_panic)) => permanent("InternalFailure", "The delivery panicked.").into(),
+            Err(_elapsed) => transient("Timeout", format!("No response within {ATTEMPT_TIMEOUT:?}.")).into(),
+        };
+        let jitter = self.job.handlers.shared().parts.entropy.below(250);
+        setback.judge(delivery, now(&self.job), jitter)
+    }
+
+    /// Returns the ARNs of the tasks that it started.
+    async fn deliver(
+        &self,
+        region: Option<&Region>,
+        origin: &Origin,
+        delivery: &Delivery,
+    ) -> Result<Vec<String>, Setback> {
+        let (job, target) = (&self.job, &*delivery.target);
+        let deployment = job.feed.view();
+        let home = deployment.in_region(region);
+        let there = deployment.where_is(target.destination.arn(), &home);
+        let call =
+            Call { job, origin, delivery, source_arn: origin.source_arn(home.scope()), deployment, there };
+        let predefined = Predefined {
+            rule_arn: &call.source_arn,
+            rule_name: call.name(),
+            ingested_at: delivery.created_at,
+        };
+        let input = target
+            .input
+            .render(&delivery.event, predefined)
+            .map_err(|reason| permanent("InvalidInput", reason))?;
+        let region = call.there.region();
+        match &target.destination {
+            Destination::Task { cluster, parameters } => {
+                return call.run_task(cluster, parameters, &input).await;
+            }
+            Destination::LogGroup(arn) => call.log(arn, &input).await?,
+            Destination::Bus(arn) => call.forward(arn, &input).await?,
+            Destination::Api { arn, path, headers, query } => {
+                call.check_role("events:InvokeApiDestination", permissions::destination(arn, &call.there))?;
+                let request = webhook::Request { arn, path, headers, query, input: &input, delivery };
+                let sent = webhook::send(job, &self.tokens, &call.there, request).await;
+                sent.map_err(|(failure, wait)| Setback { failure, wait, horizon: None })?;
+            }
+            Destination::Topic(arn) => {
+                let role = target.role_arn.as_deref();
+                sns::publish(job, region, arn, &call.source_arn, role, &input, &delivery.token).await?;
+            }
+            Destination::Subscriber(arn) => sns::send(job, region, arn, &input).await?,
+            Destination::Call { service, operation, .. } => {
+                job.client.call(&call.assume()?, service, operation, &object("input", &input)?).await?;
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+// === impl Call ===
+
+impl Call<'_> {
+    /// The name of the rule or schedule.
+    fn name(&self) -> &str {
+        match self.origin {
+            Origin::Rule { rule, .. } => &rule.name,
+            Origin::Schedule { name, .. } | Origin::Subscription(name) => name,
+        }
+    }
+
+    fn assume(&self) -> Result<Caller, Failure> {
+        let (client, service, region) = (&self.job.client, self.origin.principal(), self.there.region());
+        match (&self.delivery.target.role_arn, self.origin, &self.delivery.target.destination) {
+            (Some(role), ..) => client.assume(role, service, &self.source_arn, region),
+            // `berth schedule create` checked that its caller may run the task.
+            (None, Origin::Schedule { .. }, Destination::Task { .. }) => Ok(client.service(service, region)),
+            (None, ..) => Err(permanent("AccessDeniedException", "The target has no role.")),
+        }
+    }
+
+    /// A target without a role was authorised when it was stored.
+    fn check_role(&self, action: &str, resource: Resource) -> Result<(), Failure> {
+        let Some(role) = &self.delivery.target.role_arn else { return Ok(()) };
+        self.assume()?;
+        service_role::check(role, action, resource, &self.there, &self.deployment, now(self.job))
+            .map_err(|denial| permanent("AccessDeniedException", denial))
+    }
+
+    async fn run_task(&self, cluster: &str, parameters: &str, input: &str) -> Result<Vec<String>, Setback> {
+        let mut request = object("request", parameters)?;
+        request["cluster"] = cluster.into();
+        request["clientToken"] = self.delivery.token.as_str().into();
+        request["startedBy"] = match self.origin {
+            Origin::Rule { rule, .. } => inbox::started_by(&rule.name, self.delivery.hops),
+            _ => format!("chronos-schedule/{}", self.name().replace('.', "_")),
+        }
+        .into();
+        if self.delivery.target.input != Input::Event {
+            request["overrides"] = object("input", input)?;
+        }
+        let no_capacity = |failure| Setback { failure, wait: Duration::ZERO, horizon: Some(CAPACITY_WAIT) };
+        let response = match self.job.client.call(&self.assume()?, "ecs", "RunTask", &request).await {
+            Err(failure) if failure.message.starts_with("No Container Instances") => {
+                return Err(no_capacity(transient(NO_INSTANCES, failure.message)));
+            }
+            other => other?,
+        };
+        let started = response["tasks"].as_array().into_iter().flatten();
+        let tasks: Vec<String> =
+            started.filter_map(|task| Some(task["taskArn"].as_str()?.to_owned())).collect();
+        let failure = &response["failures"][0];
+        let (code, detail) =
+            (failure["reason"].as_str().unwrap_or("MISSING"), failure["detail"].as_str().unwrap_or(""));
+        let count = request["count"].as_u64().unwrap_or(1);
+        match tasks.len() as u64 {
+            0 => Err(no_capacity(transient(code, format!("The task could not be placed. {detail}")))),
+            // With the same token, a retry would only return the same tasks.
+            some if some < count => {
+                Err(permanent(code, format!("Only {some} of {count} tasks could be placed. {detail}")).into())
+            }
+            _ => Ok(tasks),
+        }
+    }
+
+    /// The position follows from the delivery, so a repeated attempt adds no second log event.
+    async fn log(&self, arn: &str, input: &str) -> Result<(), Failure> {
+        let name = logs::validate::name_of(arn, &self.there).map_err(rejected)?;
+        self.check_role("logs:PutLogEvents", resources::log_stream(name, self.name(), &self.there))?;
+        let group_id = self.there.log_group(name).ok_or_else(logs::validate::no_group).map_err(rejected)?.id;
+        // AWS requires a transformer for a log group to produce `timestamp` and `message`.
+        let is_transformed = matches!(self.delivery.target.input, Input::Template { .. });
+        let fields: Value =
+            is_transformed.then(|| serde_json::from_str(input).ok()).flatten().unwrap_or_default();
+        let message =
+            fields["message"].as_str().filter(|_| !fields["timestamp"].is_null()).unwrap_or(input).to_owned();
+        let (timestamp_ms, at_ms) = (self.delivery.created_at.unix_ms(), now(self.job).unix_ms());
+        let origin = (fnv128(self.delivery.token.as_bytes()) >> 64) as u64;
+        let position =
+            Position { timestamp_ms, order: timestamp_ms.unsigned_abs().saturating_mul(1_000_000), origin };
+        let events =
+            vec![peer::LogEvent { key: Some(position.to_message()), ingested_at_ms: at_ms, message }];
+        let request = peer::StoreLogsRequest {
+            group_id,
+            stream: self.name().to_owned(),
+            at_ms,
+            events,
+            ..Default::default()
+        };
+        let stored = self.job.handlers.shared().archive(request).await;
+        stored.map_err(|status| transient("ServiceUnavailableException", status.message()))
+    }
+
+    async fn forward(&self, arn: &str, event: &str) -> Result<(), Failure> {
+        let field = {
+            let event = object("event", event)?;
+            move |name: &str| event[name].as_str().unwrap_or_default().to_owned()
+        };
+        let bus = permissions::bus(arn, &self.there);
+        self.check_role(
+            "events:PutEvents",
+            bus.key("events:source", field("source")).key("events:detail-type", field("detail-type")),
+        )?;
+        let bus = view::bus(arn, &self.there).map_err(rejected)?.to_owned();
+        if !self.there.events().rules_of(&bus).any(|rule| rule.is_listening()) {
+            return Ok(());
+        }
+        let is_forwarded = matches!(self.origin, Origin::Rule { .. });
+        let event = Custom { bus, text: event.into(), is_forwarded, hops: self.delivery.hops };
+        let proposed =
+            self.job.proposer.propose(self.there.addressed(Command::PutEvents(vec![event]).into())).await;
+        proposed.map(drop).map_err(|error| transient("ThrottlingException", error.to_string()))
+    }
+}
+
+// === impl Setback ===
+
+impl From<Failure> for Setback {
+    fn from(failure: Failure) -> Self {
+        Self { failure, wait: Duration::ZERO, horizon: None }
+    }
+}
+
+impl Setback {
+    /// The backoff is stretched by `jitter` thousandths, so that deliveries which failed together are not retried together.
+    fn judge(self, delivery: &Delivery, now: Timestamp, jitter: u64) -> Attempt {
+        let problem = Problem::new(&self.failure.code, self.failure.message.trim_end());
+        let backoff = Retry::backoff(delivery.attempts + 1);
+        let due_at = now.plus(self.wait.max(backoff + Duration::from_millis(backoff.as_secs() * jitter)));
+        let is_in_time = due_at <= delivery.expires_at()
+            && self.horizon.is_none_or(|horizon| due_at <= delivery.created_at.plus(horizon));
+        if self.failure.is_transient && is_in_time && delivery.attempts < delivery.target.retry.retries {
+            Attempt::Retry(problem, due_at)
+        } else {
+            Attempt::Failed(problem)
+        }
+    }
+}
+
+fn now(job: &Job) -> Timestamp {
+    Timestamp::from_unix_ms(job.clock.unix_ms())
+}
+
+fn object(what: &str, text: &str) -> Result<Value, Failure> {
+    let parsed = serde_json::from_str(text).ok().filter(Value::is_object);
+    parsed.ok_or_else(|| permanent("InvalidInput", format!("The {what} is not a JSON object.")))
+}
+
+pub(super) fn permanent(code: &str, message: impl Into<String>) -> Failure {
+    Failure { code: code.to_owned(), message: message.into(), is_transient: false }
+}
+
+pub(super) fn transient(code: &str, message: impl Into<String>) -> Failure {
+    Failure { is_transient: true, ..permanent(code, message) }
+}
+
+pub(super) fn rejected(error: ApiError) -> Failure {
+    permanent(error.exception.name(), error.message)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use berth_model::events::target::Target;
+
+    use super::*;
+
+    #[test]
+    fn retries_end_with_the_policy_the_age_or_a_permanent_error() {
+        let (began, seconds) = (Timestamp::from_unix_ms(1_000_000), Duration::from_secs);
+        let retry = Retry { retries: 3, max_age_seconds: 60 };
+        let target = Arc::new(Target { retry, ..Target::plain(Destination::Topic(String::new())) });
+        // earlier attempts, age, transient, Retry-After, horizon, and the age at the retry
+        let rows = [
+            (0, 0, true, 0, None, Some(1)),
+            (2, 10, true, 0, None, Some(14)),
+            (3, 10, true, 0, None, None),
+            (0, 0, false, 0, None, None),
+            (0, 0, true, 30, None, Some(30)),
+            (1, 59, true, 0, None, None),
+            (0, 20, true, 0, Some(20), None),
+        ];
+        for (attempts, age, is_transient, wait, horizon, expected) in rows {
+            let delivery =
+                Delivery { attempts, ..Delivery::new(String::new(), Arc::clone(&target), "".into(), began) };
+            let failure = Failure { is_transient, ..permanent("code", "text") };
+            let setback = Setback { failure, wait: seconds(wait), horizon: horizon.map(seconds) };
+            let problem = Problem::new("code", "text");
+            let expected = match expected {
+                Some(age) => Attempt::Retry(problem, began.plus(seconds(age))),
+                None => Attempt::Failed(problem),
+            };
+            assert_eq!(setback.judge(&delivery, began.plus(seconds(age)), 0), expected);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What each operation of EventBridge needs of its caller.
+
+use berth_model::events::event::{arn, split_arn};
+use berth_model::events::{RuleKey, Tagged, view};
+use berth_model::state::State;
+use berth_proto::events::v1 as pb;
+use serde_json::Value;
+
+use crate::api::authorization::{Needs, Operations, Resource, declare, resources};
+
+const SERVICE: &str = "events.amazonaws.com";
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.prefix("events");
+    operations.any_resource(&[
+        "ListApiDestinations",
+        "ListConnections",
+        "ListEventBuses",
+        "ListRuleNamesByTarget",
+        "ListRules",
+        "TestEventPattern",
+    ]);
+    declare!(operations, CreateEventBusRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(bus(request.name(), needs.view));
+    });
+    declare!(
+        operations,
+        DescribeEventBusRequest | UpdateEventBusRequest | DeleteEventBusRequest,
+        |request, needs| {
+            needs.on(bus(request.name(), needs.view));
+        }
+    );
+    declare!(operations, PutEventsRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.entries, |it| {
+            bus(it.event_bus_name(), view)
+                .key("events:source", it.source())
+                .key("events:detail-type", it.detail_type())
+        });
+    });
+    declare!(operations, TagResourceRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(tagged(request.resource_arn(), needs.view));
+    });
+    declare!(operations, UntagResourceRequest, |request, needs| {
+        needs.tag_keys(&request.tag_keys);
+        needs.on(tagged(request.resource_arn(), needs.view));
+    });
+    declare!(operations, ListTagsForResourceRequest, |request, needs| {
+        needs.on(tagged(request.resource_arn(), needs.view));
+    });
+    rules(operations);
+    webhooks(operations);
+}
+
+/// A bus by name or ARN, with its tags.
+pub(super) fn bus(reference: &str, view: &State) -> Resource {
+    let name = view::bus_name(reference, view);
+    let tags = view.events().buses.get(name).into_iter().flat_map(|bus| &bus.tags);
+    Resource::new(view::bus_arn(name, view)).tags(tags)
+}
+
+fn rules(operations: &mut Operations) {
+    declare!(operations, PutRuleRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        pattern_keys(request.event_pattern(), needs);
+        needs.on(rule(request.event_bus_name(), request.name(), needs.view));
+        if !request.role_arn().is_empty() {
+            needs.pass_role(request.role_arn(), SERVICE);
+        }
+    });
+    declare!(
+        operations,
+        DescribeRuleRequest | EnableRuleRequest | DisableRuleRequest | DeleteRuleRequest,
+        |request, needs| {
+            needs.on(rule(request.event_bus_name(), request.name(), needs.view));
+        }
+    );
+    declare!(operations, RemoveTargetsRequest | ListTargetsByRuleRequest, |request, needs| {
+        needs.on(rule(request.event_bus_name(), request.rule(), needs.view));
+    });
+    declare!(operations, PutTargetsRequest, |request, needs| {
+        needs.keys("events:TargetArn", request.targets.iter().map(pb::Target::arn));
+        needs.on(rule(request.event_bus_name(), request.rule(), needs.view));
+        request.targets.iter().for_each(|it| target(it, needs));
+    });
+}
+
+fn webhooks(operations: &mut Operations) {
+    declare!(
+        operations,
+        CreateConnectionRequest
+            | UpdateConnectionRequest
+            | DescribeConnectionRequest
+            | DeleteConnectionRequest,
+        |request, needs| {
+            needs.on(connection(request.name(), needs.view));
+        }
+    );
+    declare!(operations, DescribeApiDestinationRequest | DeleteApiDestinationRequest, |request, needs| {
+        needs.on(destination(request.name(), needs.view));
+    });
+    // Whoever chooses the endpoint receives the connection's credentials.
+    declare!(operations, CreateApiDestinationRequest | UpdateApiDestinationRequest, |request, needs| {
+        needs.on(destination(request.name(), needs.view));
+        let known = view::destination(request.name(), needs.view).map(|it| it.connection_arn.as_str());
+        needs.on(connection(
+            request.connection_arn.as_deref().unwrap_or_else(|| known.unwrap_or_default()),
+            needs.view,
+        ));
+    });
+}
+
+/// A target acts under its role. Without one it acts on the authority of the caller, who needs the action itself.
+fn target(target: &pb::Target, needs: &mut Needs<'_>) {
+    if !target.role_arn().is_empty() {
+        return needs.pass_role(target.role_arn(), SERVICE);
+    }
+    let (arn, view) = (target.arn(), needs.view);
+    match split_arn(arn) {
+        Some(("logs", _)) => {
+            let group = berth_model::logs::validate::name_of(arn, view).unwrap_or(arn);
+            needs.also("logs:PutLogEvents", resources::log_stream(group, "*", view));
+        }
+        Some(("sns", _)) => needs.also("sns:Publish", Resource::new(arn)),
+        Some(("events", resource)) if resource.starts_with("event-bus/") => {
+            needs.also("events:PutEvents", bus(arn, &needs.deployment.where_is(arn, view)));
+        }
+        Some(("events", _)) => needs.also("events:InvokeApiDestination", destination(arn, view)),
+        // The handler rejects any other target that has no role.
+        _ => {}
+    }
+}
+
+/// `events:source` and `events:detail-type`. They are absent unless the pattern lists exact texts.
+fn pattern_keys(pattern: &str, needs: &mut Needs<'_>) {
+    let pattern: Value = serde_json::from_str(pattern).unwrap_or_default();
+    for field in ["source", "detail-type"] {
+        let texts = pattern[field]
+            .as_array()
+            .and_then(|values| values.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+        needs.keys(&format!("events:{field}"), texts.unwrap_or_default());
+    }
+}
+
+fn request_tags(tags: &[pb::Tag], needs: &mut Needs<'_>) {
+    needs.request_tags(tags.iter().map(|tag| (tag.key(), tag.value())));
+}
+
+fn rule(bus: &str, name: &str, view: &State) -> Resource {
+    rule_of(&view::key(bus, name, view), view)
+}
+
+fn rule_of(key: &RuleKey, view: &State) -> Resource {
+    let tags = view.events().rules.get(key).into_iter().flat_map(|rule| &rule.tags);
+    Resource::new(key.arn(view.scope())).tags(tags)
+}
+
+fn tagged(arn: &str, view: &State) -> Resource {
+    match view::tagged(arn, view) {
+        Ok(Tagged::Bus(name)) => bus(&name, view),
+        Ok(Tagged::Rule(key)) => rule_of(&key, view),
+        Err(_) => Resource::any(),
+    }
+}
+
+fn connection(reference: &str, view: &State) -> Resource {
+    let found = view::connection(reference, view).map(|it| it.arn(view.scope()));
+    Resource::new(found.unwrap_or_else(|_| arn(view.scope(), &format!("connection/{reference}/*"))))
+}
+
+/// An API destination by name or ARN.
+pub(super) fn destination(reference: &str, view: &State) -> Resource {
+    let found = view::destination(reference, view).map(|it| it.arn(view.scope()));
+    Resource::new(found.unwrap_or_else(|_| match split_arn(reference) {
+        Some(_) => reference.to_owned(),
+        None => arn(view.scope(), &format!("api-destination/{reference}/*")),
+    }))
+}

@@ -1,0 +1,94 @@
+//! Berth's own events in AWS's formats. Sources: the ECS developer guide, "Automate responses to Amazon ECS errors using
+//! EventBridge"; the CloudWatch user guide, "Alarm events and EventBridge"; the ECR user guide, "Amazon ECR events".
+
+use berth_model::core::arn::fnv128;
+use berth_model::core::id::Ids;
+use berth_model::ecs::service::Rollout;
+use berth_model::events::event::Event;
+use berth_model::events::inbox::{Entry, Fact, Kind, Position};
+use berth_model::state::State;
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use crate::api::transport::Transport;
+use crate::services::ecs::render::container_instance::{self, Include};
+use crate::services::ecs::render::{Tags, task};
+
+/// The JSON of an event. Any leader gives it the same id.
+pub(super) fn event(position: Position, entry: &Entry, view: &State, schema: &dyn Transport) -> String {
+    let scope = view.scope();
+    let time = entry.at.to_message().to_string();
+    let unique = format!("{}/{position:?}/{time}", scope.region);
+    let compose = |kind: Kind, resources: &[String], detail_type: &str, detail: &str| {
+        let (source, fixed) = kind.names();
+        let id = Ids::from_seed(fnv128(unique.as_bytes())).number();
+        Event { id, source, detail_type: fixed.unwrap_or(detail_type), time: entry.at, resources, detail }
+            .to_json(scope)
+    };
+    let own = |kind, resource: Option<String>, mut detail: Value| {
+        if let Some(fields) = detail.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+        compose(kind, resource.as_slice(), "", &detail.to_string())
+    };
+    match &entry.fact {
+        Fact::Custom(custom) => custom.text.to_string(),
+        Fact::Notice { detail_type, resources, detail } => {
+            compose(Kind::Notice, resources, detail_type, detail)
+        }
+        Fact::Task(it) => {
+            let message = task::task(it, view, Tags::Hidden);
+            let mut detail = schema.json("berth.ecs.v1.Task", &message.encode_to_vec());
+            detail["updatedAt"] = time.as_str().into();
+            own(Kind::Task, message.task_arn, detail)
+        }
+        Fact::Instance { instance, name } => {
+            let message = container_instance::instance(instance, view, Include::default());
+            let mut detail = schema.json("berth.ecs.v1.ContainerInstance", &message.encode_to_vec());
+            detail["clusterArn"] = scope.cluster(&instance.cluster).into();
+            detail["eventName"] = name.as_str().into();
+            detail["updatedAt"] = time.as_str().into();
+            own(Kind::Instance, message.container_instance_arn, detail)
+        }
+        Fact::Deployment { service, id, rollout, reason } => {
+            let (level, name) = match rollout {
+                Rollout::InProgress => ("INFO", "SERVICE_DEPLOYMENT_IN_PROGRESS"),
+                Rollout::Completed => ("INFO", "SERVICE_DEPLOYMENT_COMPLETED"),
+                Rollout::Failed => ("ERROR", "SERVICE_DEPLOYMENT_FAILED"),
+            };
+            let detail = json!({
+                "eventType": level, "eventName": name, "clusterArn": scope.cluster(&service.cluster),
+                "deploymentId": id.to_string(), "updatedAt": time, "reason": reason,
+            });
+            own(Kind::Deployment, Some(scope.service(service)), detail)
+        }
+        Fact::Action { service, name, reason } => {
+            let level = match name.as_str() {
+                "SERVICE_STEADY_STATE" => "INFO",
+                "SERVICE_TASK_START_IMPAIRED" => "WARN",
+                _ => "ERROR",
+            };
+            let detail = json!({
+                "eventType": level, "eventName": name, "clusterArn": scope.cluster(&service.cluster),
+                "createdAt": time, "reason": reason,
+            });
+            own(Kind::Action, Some(scope.service(service)), detail)
+        }
+        Fact::Alarm { name, description, previous, state, reason, evidence } => {
+            let detail = json!({
+                "alarmName": name,
+                "state": {"value": state, "reason": reason, "reasonData": evidence, "timestamp": time},
+                "previousState": {"value": previous},
+                "configuration": {"description": description},
+            });
+            own(Kind::Alarm, Some(scope.alarm(name)), detail)
+        }
+        Fact::Image { repository, digest, tag, media_type } => {
+            let detail = json!({
+                "action-type": "PUSH", "result": "SUCCESS", "repository-name": repository,
+                "image-digest": digest, "image-tag": tag, "manifest-media-type": media_type,
+            });
+            own(Kind::Image, None, detail)
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The operations that show EventBridge's rules.
+
+use berth_proto::events::v1 as events;
+use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
+
+use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, safe};
+use crate::json::Described;
+
+operations! { events, EventBridgeClient:
+    ListRulesRequest => ListRulesResponse by list_rules, safe;
+    ListTargetsByRuleRequest => ListTargetsByRuleResponse by list_targets_by_rule, safe;
+}
+described! { "berth.events.v1", events:
+    ListRulesRequest, ListRulesResponse, ListTargetsByRuleRequest, ListTargetsByRuleResponse,
+}

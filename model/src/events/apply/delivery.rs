@@ -1,0 +1,152 @@
+//! Moves matched events to the outbox, and records attempts. Both commands can be applied twice without effect.
+
+use std::sync::Arc;
+
+use super::note;
+use crate::apply::{APPLIED, Context};
+use crate::change::Change;
+use crate::command::Reply;
+use crate::core::arn::{fnv128, uuid};
+use crate::core::id::Ids;
+use crate::events::inbox::{Fact, Position};
+use crate::events::limits::{
+    CHAIN_TASKS, HISTORY_INTERVAL, LONG_CHAIN, LOOP_DELIVERIES, LOOP_WINDOW, MATCH_STEPS,
+};
+use crate::events::outbox::{Attempt, Delivery, Origin, Problem};
+use crate::events::target::Destination;
+use crate::events::{Routed, RuleKey, Settled};
+use crate::schedules;
+
+pub(super) fn route(context: &mut Context<'_>, events: &[Routed], through: Position) -> Reply {
+    for routed in events {
+        fan_out(context, routed);
+    }
+    context.state.events.inbox.remove_through(through);
+    APPLIED
+}
+
+pub(super) fn settle(context: &mut Context<'_>, attempts: &[Settled]) -> Reply {
+    for Settled { origin, slot, token, attempt } in attempts {
+        if context.state.events.outbox.settle(origin, (*slot, token), attempt, context.now).is_none() {
+            continue;
+        }
+        match attempt {
+            Attempt::Delivered(_) => {}
+            Attempt::Retry(problem, _) => note_problem(context, origin, "will retry", problem),
+            Attempt::Failed(problem) => note_problem(context, origin, "gave up", problem),
+        }
+        report(context, origin, token, attempt);
+    }
+    APPLIED
+}
+
+/// Removes the status and the deliveries of a target that was removed. Returns how many were pending.
+pub(super) fn forget(context: &mut Context<'_>, origin: &Origin) -> usize {
+    let pending = context.state.events.outbox.forget(origin);
+    let attempt = Attempt::Failed(Problem::new("TargetRemoved", "The target was removed."));
+    for delivery in &pending {
+        report(context, origin, &delivery.token, &attempt);
+    }
+    pending.len()
+}
+
+/// Tells the run of a schedule, if the delivery belongs to one.
+fn report(context: &mut Context<'_>, origin: &Origin, token: &str, attempt: &Attempt) {
+    let attempt = match attempt.clone() {
+        Attempt::Delivered(task_arns) => schedules::Attempt::Delivered { task_arns },
+        Attempt::Retry(Problem { code, message }, _) => schedules::Attempt::Retrying { code, message },
+        Attempt::Failed(Problem { code, message }) => schedules::Attempt::Failed { code, message },
+    };
+    if let Some(job) = context.state.schedules.settle(origin, token, attempt, context.now) {
+        context.changed(Change::Job(job));
+    }
+}
+
+fn fan_out(context: &mut Context<'_>, routed: &Routed) {
+    let Some(entry) = context.state.events.inbox.entries().get(&routed.position).cloned() else { return };
+    let fact = &entry.fact;
+    let Some(text) = routed.text.as_ref().or_else(|| fact.custom().map(|custom| &custom.text)) else {
+        return;
+    };
+    let rules =
+        routed.rules.iter().map(|name| (name, true)).chain(routed.undecided.iter().map(|name| (name, false)));
+    for (name, is_decided) in rules {
+        let key = RuleKey::new(fact.bus(), name);
+        let Some(rule) = context.state.events.rules.get(&key).cloned() else { continue };
+        for (id, it) in &rule.targets {
+            let origin = key.origin(id);
+            let obstacle = if is_decided {
+                check_loop(context, &origin, &it.target.destination, fact, name)
+            } else {
+                let text = format!("An event was dropped: matching it takes more than {MATCH_STEPS} steps.");
+                Some(Problem::new("PatternTooComplex", &text))
+            };
+            // The time tells apart the revisions that a restored cluster uses again.
+            let (revision, number) = routed.position;
+            let unique = format!("{revision}/{number}/{}/{key}/{id}", entry.at.unix_ms());
+            let token = uuid(Ids::from_seed(fnv128(unique.as_bytes())).number());
+            let delivery = Delivery::new(token, Arc::clone(&it.target), Arc::clone(text), entry.at);
+            let outbox = &mut context.state.events.outbox;
+            let result = match obstacle {
+                None => outbox.enqueue(&origin, Delivery { hops: fact.hops(), ..delivery }, entry.at),
+                Some(problem) => {
+                    outbox.count_drop(&origin, &problem, context.now);
+                    Err(problem)
+                }
+            };
+            if let Err(problem) = result {
+                note_problem(context, &origin, "made no attempt", &problem);
+            }
+        }
+    }
+}
+
+/// Why a delivery would continue a loop between buses, or between rules and tasks.
+fn check_loop(
+    context: &mut Context<'_>,
+    origin: &Origin,
+    destination: &Destination,
+    fact: &Fact,
+    rule: &str,
+) -> Option<Problem> {
+    let found =
+        |reason: &str| Some(Problem::new("LoopDetected", &format!("An event was dropped: {reason}.")));
+    if matches!(destination, Destination::Bus(_)) && fact.custom().is_some_and(|custom| custom.is_forwarded) {
+        return found("it came from another bus, and is not forwarded again");
+    }
+    if !matches!(destination, Destination::Task { .. })
+        || (fact.hops() < LONG_CHAIN && !fact.is_caused_by(rule))
+    {
+        return None;
+    }
+    if fact.hops() >= CHAIN_TASKS {
+        return found(&format!(
+            "rules have started {CHAIN_TASKS} tasks in a row, each for an event of the one before"
+        ));
+    }
+    let now = context.now;
+    let repeats = &mut context.state.events.outbox.status_mut(origin).repeats;
+    let (since, count) = repeats.filter(|(since, _)| now.since(*since) < LOOP_WINDOW).unwrap_or((now, 0));
+    if count >= LOOP_DELIVERIES {
+        return found(&format!(
+            "tasks that rules started have triggered this target {LOOP_DELIVERIES} times"
+        ));
+    }
+    *repeats = Some((since, count + 1));
+    None
+}
+
+fn note_problem(context: &mut Context<'_>, origin: &Origin, consequence: &str, problem: &Problem) {
+    let Origin::Rule { rule, target } = origin else { return };
+    let (now, outbox) = (context.now, &mut context.state.events.outbox);
+    if outbox.status(origin).is_none_or(|it| it.noted_at.is_some_and(|at| now.since(at) < HISTORY_INTERVAL)) {
+        return;
+    }
+    outbox.status_mut(origin).noted_at = Some(now);
+    let Problem { code, message } = problem;
+    note(
+        context,
+        rule,
+        &format!("failed to deliver to its target {target} and {consequence}: {code}: {message}"),
+    );
+}

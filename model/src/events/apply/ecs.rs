@@ -1,0 +1,139 @@
+//! The events of ECS, found by comparing what a command changed with what was there before.
+//!
+//! The commands of ECS know nothing of events. While no rule could match, nothing is copied or compared.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use crate::apply::Context;
+use crate::change::Change;
+use crate::core::id::{InstanceId, ServiceKey, TaskId};
+use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
+use crate::ecs::service::{Deployment, Service, ServiceEvent};
+use crate::ecs::task::{ContainerStatus, Task};
+use crate::events::inbox::{Fact, Kind};
+use crate::state::State;
+
+/// The beginnings of the service events that are service actions, after `(service NAME) `.
+const ACTIONS: [(&str, &str); 4] = [
+    ("has reached a steady state", "SERVICE_STEADY_STATE"),
+    ("is unable to consistently start tasks", IMPAIRED),
+    ("was unable to place a task", "SERVICE_TASK_PLACEMENT_FAILURE"),
+    ("has stopped tasks that waited", "SERVICE_TASK_PLACEMENT_FAILURE"),
+];
+const IMPAIRED: &str = "SERVICE_TASK_START_IMPAIRED";
+
+/// The tables before a command, as far as rules could match their events.
+pub(crate) struct Before {
+    tasks: Option<OrdMap<TaskId, Arc<Task>>>,
+    instances: Option<OrdMap<InstanceId, Arc<ContainerInstance>>>,
+    services: Option<OrdMap<ServiceKey, Arc<Service>>>,
+}
+
+// === impl Before ===
+
+impl Before {
+    pub(crate) fn of(state: &State) -> Option<Self> {
+        let wants = |kind| state.events.wants(kind);
+        (state.events.subscribed != 0).then(|| Self {
+            tasks: wants(Kind::Task).then(|| state.tasks.clone()),
+            instances: wants(Kind::Instance).then(|| state.instances.clone()),
+            services: (wants(Kind::Deployment) || wants(Kind::Action)).then(|| state.services.clone()),
+        })
+    }
+
+    /// Records the events of the command that was just applied.
+    pub(crate) fn emit(self, context: &mut Context<'_>) {
+        let state = &*context.state;
+        let (mut tasks, mut instances, mut services) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut facts = Vec::new();
+        for change in &context.changes {
+            if let (Change::Task { id, .. }, Some(before)) = (change, &self.tasks)
+                && let Some(after) = state.task(*id).filter(|_| tasks.insert(id))
+                && before.get(id).is_none_or(|before| progress(before) != progress(after))
+            {
+                facts.push((Kind::Task, Fact::Task(Arc::clone(after))));
+            } else if let (Change::Instance { id, .. }, Some(before)) = (change, &self.instances)
+                && let Some(after) = state.instance(*id).filter(|_| instances.insert(id))
+                && let Some(name) = before.get(id).map_or(Some("REGISTERED"), |it| instance_event(it, after))
+            {
+                facts.push((
+                    Kind::Instance,
+                    Fact::Instance { instance: Arc::clone(after), name: name.to_owned() },
+                ));
+            } else if let (Change::Service(key), Some(before)) = (change, &self.services)
+                && let Some(after) = state.service(key).filter(|_| services.insert(key))
+            {
+                let known = before.get(key).map_or(&[][..], |before| &before.deployments);
+                facts.extend(deployments(known, after).map(|fact| (Kind::Deployment, fact)));
+                let new = after.events.iter().rev().take_while(|event| event.id.0 == context.revision);
+                facts.extend(new.filter_map(|event| action(after, event)).map(|fact| (Kind::Action, fact)));
+            }
+        }
+        for (kind, fact) in facts {
+            context.state.events.emit(kind, context.revision, context.now, || fact);
+        }
+    }
+}
+
+/// What a task event reports a change of.
+fn progress(task: &Task) -> impl PartialEq {
+    let count = |status| task.observed.containers.iter().filter(|it| it.last_status == status).count();
+    (
+        task.shown_status(),
+        task.shown_desired(),
+        count(ContainerStatus::Running),
+        count(ContainerStatus::Stopped),
+    )
+}
+
+fn instance_event(before: &ContainerInstance, after: &ContainerInstance) -> Option<&'static str> {
+    let is_impaired =
+        |it: &ContainerInstance| it.health.checks.is_runtime_impaired || it.health.checks.proxy.is_some();
+    Some(if before.status != after.status {
+        match after.status {
+            InstanceStatus::Active => "ACTIVATED",
+            InstanceStatus::Draining => "DRAINING",
+            InstanceStatus::Inactive => "DEREGISTERED",
+        }
+    } else if before.connected && !after.connected {
+        "LOST"
+    } else if before.has_agent() != after.has_agent() {
+        if after.has_agent() { "RECONNECTED" } else { "AGENT_STOPPED" }
+    } else if is_impaired(before) != is_impaired(after) {
+        if is_impaired(after) { "IMPAIRED" } else { "RECOVERED" }
+    } else if (&before.capacity, &before.attributes, &before.custom_attributes)
+        != (&after.capacity, &after.attributes, &after.custom_attributes)
+    {
+        "UPDATED"
+    } else {
+        return None;
+    })
+}
+
+fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterator<Item = Fact> {
+    let is_new =
+        move |it: &&Deployment| !known.iter().any(|old| (old.id, old.rollout) == (it.id, it.rollout));
+    // Oldest first: a failure comes before the rollback that it causes.
+    service.deployments.iter().rev().filter(is_new).map(|it| Fact::Deployment {
+        service: service.key.clone(),
+        id: it.id,
+        rollout: it.rollout,
+        reason: it.rollout_reason.clone(),
+    })
+}
+
+fn action(service: &Service, event: &ServiceEvent) -> Option<Fact> {
+    let (_, text) = event.message.split_once(") ")?;
+    let (_, name) = ACTIONS.iter().find(|(start, _)| text.starts_with(start))?;
+    let reason = match *name {
+        IMPAIRED => {
+            service.primary().and_then(|it| it.trouble.last_failure.as_ref()).map(|it| it.reason.clone())
+        }
+        "SERVICE_STEADY_STATE" => None,
+        _ => Some(event.message.clone()),
+    };
+    Some(Fact::Action { service: service.key.clone(), name: (*name).to_owned(), reason })
+}

@@ -1,0 +1,182 @@
+//! Event patterns. Source: EventBridge user guide, "Comparison operators for use in event patterns".
+//!
+//! All fields of a pattern must match, and any value of a field. Fields below an array of objects must match within one
+//! element. Nothing is expanded, so `$or` costs no more than its text, and every match has a budget of steps.
+
+use serde_json::{Map, Value};
+
+use super::inbox::Kind;
+use super::limits::{MATCH_STEPS, PATTERN_CHARACTERS, PATTERN_DEPTH};
+
+mod fields;
+mod index;
+mod matcher;
+#[cfg(test)]
+mod tests;
+
+pub use fields::Fields;
+use fields::Node;
+pub use index::{Index, Matches};
+use matcher::Matcher;
+
+/// A parsed pattern.
+#[derive(Clone, Debug)]
+pub struct Pattern(Object);
+
+/// Why a text is not a pattern.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Mistake(String);
+
+#[derive(Clone, Debug, Default)]
+struct Object {
+    fields: Vec<(String, Field)>,
+    /// `$or`. Empty if there is none.
+    any_of: Vec<Object>,
+}
+
+#[derive(Clone, Debug)]
+enum Field {
+    Values(Vec<Matcher>),
+    Object(Object),
+}
+
+/// The steps that a match has left.
+struct Budget(usize);
+
+// === impl Pattern ===
+
+impl Pattern {
+    /// Reads the JSON of a pattern.
+    pub fn parse(text: &str) -> Result<Self, Mistake> {
+        if text.chars().count() > PATTERN_CHARACTERS {
+            return Err(Mistake(format!("A pattern can have at most {PATTERN_CHARACTERS} characters")));
+        }
+        let value: Value =
+            serde_json::from_str(text).map_err(|error| Mistake(format!("Invalid JSON: {error}")))?;
+        let fields =
+            value.as_object().ok_or_else(|| Mistake("A pattern must be a JSON object".to_owned()))?;
+        Object::parse(fields, 1).map(Self)
+    }
+
+    /// Whether an event matches. `None` if deciding it takes too many steps.
+    pub fn matches(&self, event: &Fields<'_>) -> Option<bool> {
+        self.0.matches(Some(event), &mut Budget(MATCH_STEPS))
+    }
+
+    /// The bits of the kinds of Berth's events that could match, by their `source` and `detail-type`.
+    pub fn kinds(&self) -> u32 {
+        let possible = Kind::ALL.into_iter().filter(|kind| {
+            let (source, detail_type) = kind.names();
+            self.0.allows(&[("source", Some(source)), ("detail-type", detail_type)])
+        });
+        possible.map(Kind::bit).sum()
+    }
+}
+
+// === impl Object ===
+
+impl Object {
+    fn parse(fields: &Map<String, Value>, depth: usize) -> Result<Self, Mistake> {
+        if fields.is_empty() {
+            return Err(Mistake("Empty objects are not allowed".to_owned()));
+        }
+        let mut object = Self::default();
+        for (key, value) in fields {
+            let depth = depth + key.matches('.').count();
+            if depth > PATTERN_DEPTH {
+                return Err(Mistake(format!("A pattern can have at most {PATTERN_DEPTH} levels")));
+            }
+            if key == "$or" {
+                let wrong = || Mistake("$or must be an array of at least two patterns".to_owned());
+                let branches = value.as_array().filter(|branches| branches.len() >= 2).ok_or_else(wrong)?;
+                let parse = |branch: &Value| Self::parse(branch.as_object().ok_or_else(wrong)?, depth + 1);
+                object.any_of = branches.iter().map(parse).collect::<Result<_, _>>()?;
+                continue;
+            }
+            // `a.b` is short for `b` within `a`.
+            let mut names = key.rsplit('.').map(str::to_owned);
+            let innermost = (names.next().unwrap_or_default(), Field::parse(key, value, depth)?);
+            let wrap = |inner, name| (name, Field::Object(Self { fields: vec![inner], any_of: Vec::new() }));
+            object.fields.push(names.fold(innermost, wrap));
+        }
+        // Plain values are the cheapest to compare, and decide most events.
+        object.fields.sort_by_key(|(_, field)| matches!(field, Field::Object(_)));
+        Ok(object)
+    }
+
+    /// `event` is `None` where the event has no object.
+    fn matches(&self, event: Option<&Fields<'_>>, budget: &mut Budget) -> Option<bool> {
+        for (name, field) in &self.fields {
+            budget.spend(1)?;
+            if !field.matches(event.and_then(|event| event.get(name)), budget)? {
+                return Some(false);
+            }
+        }
+        if self.any_of.is_empty() { Some(true) } else { any(&self.any_of, |it| it.matches(event, budget)) }
+    }
+
+    /// Whether an event with these top-level texts could match. `None` stands for any text.
+    fn allows(&self, known: &[(&str, Option<&str>)]) -> bool {
+        let allows = |(name, field): &(String, Field)| {
+            let text = known.iter().find(|it| it.0 == name).and_then(|it| it.1);
+            match (field, text) {
+                (Field::Values(matchers), Some(text)) => matchers.iter().any(|it| it.matches(&text.into())),
+                _ => true,
+            }
+        };
+        self.fields.iter().all(allows)
+            && (self.any_of.is_empty() || self.any_of.iter().any(|it| it.allows(known)))
+    }
+}
+
+// === impl Field ===
+
+impl Field {
+    fn parse(key: &str, value: &Value, depth: usize) -> Result<Self, Mistake> {
+        if let Some(fields) = value.as_object() {
+            return Object::parse(fields, depth + 1).map(Self::Object);
+        }
+        let values =
+            value.as_array().ok_or_else(|| Mistake(format!("\"{key}\" must be an object or an array")))?;
+        if values.is_empty() {
+            return Err(Mistake(format!("\"{key}\": empty arrays are not allowed")));
+        }
+        let matchers = values.iter().map(Matcher::parse).collect::<Result<_, _>>();
+        matchers.map(Self::Values).map_err(|reason| Mistake(format!("\"{key}\": {reason}")))
+    }
+
+    fn matches(&self, node: Option<&Node<'_>>, budget: &mut Budget) -> Option<bool> {
+        match self {
+            Self::Object(object) => match node.filter(|node| !node.objects.is_empty()) {
+                None => object.matches(None, budget),
+                Some(node) => any(&node.objects, |it| object.matches(Some(it), budget)),
+            },
+            Self::Values(matchers) => match node.filter(|node| !node.leaves.is_empty()) {
+                None => budget.spend(matchers.len()).map(|()| matchers.iter().any(Matcher::matches_absence)),
+                Some(node) => any(&node.leaves, |leaf| {
+                    any(matchers, |it| budget.spend(it.cost(leaf)).map(|()| it.matches(leaf)))
+                }),
+            },
+        }
+    }
+}
+
+// === impl Budget ===
+
+impl Budget {
+    fn spend(&mut self, steps: usize) -> Option<()> {
+        self.0 = self.0.checked_sub(steps)?;
+        Some(())
+    }
+}
+
+/// As `Iterator::any`, and `None` as soon as a test is.
+fn any<T>(items: &[T], mut test: impl FnMut(&T) -> Option<bool>) -> Option<bool> {
+    for item in items {
+        if test(item)? {
+            return Some(true);
+        }
+    }
+    Some(false)
+}

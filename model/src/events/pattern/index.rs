@@ -1,0 +1,139 @@
+//! Finds the patterns that match an event without trying all of them.
+//!
+//! Each pattern is filed under one field that it requires to have certain texts or prefixes: the one that the fewest other
+//! patterns share. Only patterns whose entry the event has, and those without such a field, are evaluated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::matcher::Matcher;
+use super::{Field, Fields, Object, Pattern};
+
+/// Named patterns.
+#[derive(Debug, Default)]
+pub struct Index {
+    patterns: Vec<(String, Pattern)>,
+    root: Branch,
+    unfiled: Vec<usize>,
+}
+
+/// The result for one event, in the order in which the patterns were given.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Matches {
+    /// The names of the patterns that match.
+    pub matched: Vec<String>,
+    /// The names of those that took too many steps.
+    pub undecided: Vec<String>,
+}
+
+/// The entries at one path.
+#[derive(Debug, Default)]
+struct Branch {
+    children: BTreeMap<String, Branch>,
+    texts: BTreeMap<String, Vec<usize>>,
+    /// By length, and then by prefix.
+    prefixes: BTreeMap<usize, BTreeMap<String, Vec<usize>>>,
+}
+
+/// A path, and the texts of which a matching event has one there. `true` marks a prefix.
+type Requirement<'a> = (Vec<&'a str>, Vec<(&'a str, bool)>);
+
+// === impl Index ===
+
+impl Index {
+    /// Files the patterns.
+    pub fn new(patterns: Vec<(String, Pattern)>) -> Self {
+        let required: Vec<Vec<Requirement<'_>>> =
+            patterns.iter().map(|(_, it)| requirements(&it.0, &[])).collect();
+        let mut uses: BTreeMap<(&[&str], &str), usize> = BTreeMap::new();
+        for (path, texts) in required.iter().flatten() {
+            texts.iter().for_each(|(text, _)| *uses.entry((path.as_slice(), *text)).or_default() += 1);
+        }
+        let (mut root, mut unfiled) = (Branch::default(), Vec::new());
+        for (number, choices) in required.iter().enumerate() {
+            let rarest = choices.iter().min_by_key(|(path, texts)| {
+                texts.iter().filter_map(|(text, _)| uses.get(&(path.as_slice(), *text))).max()
+            });
+            match rarest {
+                Some(requirement) => root.file(requirement, number),
+                None => unfiled.push(number),
+            }
+        }
+        Self { patterns, root, unfiled }
+    }
+
+    /// Evaluates the patterns that could match.
+    pub fn find(&self, event: &Fields<'_>) -> Matches {
+        let mut found = Matches::default();
+        for (name, pattern) in self.candidates(event).into_iter().map(|number| &self.patterns[number]) {
+            match pattern.matches(event) {
+                Some(true) => found.matched.push(name.clone()),
+                Some(false) => {}
+                None => found.undecided.push(name.clone()),
+            }
+        }
+        found
+    }
+
+    pub(super) fn candidates(&self, event: &Fields<'_>) -> BTreeSet<usize> {
+        let mut found = self.unfiled.iter().copied().collect();
+        self.root.collect(event, &mut found, &mut BTreeSet::new());
+        found
+    }
+}
+
+// === impl Branch ===
+
+impl Branch {
+    fn file(&mut self, (path, texts): &Requirement<'_>, number: usize) {
+        let branch =
+            path.iter().fold(self, |branch, name| branch.children.entry((*name).to_owned()).or_default());
+        for (text, is_prefix) in texts {
+            let entries =
+                if *is_prefix { branch.prefixes.entry(text.len()).or_default() } else { &mut branch.texts };
+            entries.entry((*text).to_owned()).or_default().push(number);
+        }
+    }
+
+    /// `seen` has the addresses of the entries that were added, so a value that an array repeats costs little.
+    fn collect(&self, event: &Fields<'_>, found: &mut BTreeSet<usize>, seen: &mut BTreeSet<*const usize>) {
+        for (name, node) in event.iter() {
+            let Some(branch) = self.children.get(name) else { continue };
+            for text in node.leaves.iter().filter_map(|leaf| leaf.as_str()) {
+                let lengths = branch.prefixes.range(..=text.len());
+                let prefixed = lengths.filter_map(|(length, entries)| entries.get(text.get(..*length)?));
+                for entry in prefixed.chain(branch.texts.get(text)) {
+                    if seen.insert(entry.as_ptr()) {
+                        found.extend(entry);
+                    }
+                }
+            }
+            node.objects.iter().for_each(|object| branch.collect(object, found, seen));
+        }
+    }
+}
+
+fn requirements<'a>(object: &'a Object, above: &[&'a str]) -> Vec<Requirement<'a>> {
+    let mut all = Vec::new();
+    for (name, field) in &object.fields {
+        let path = [above, &[name.as_str()]].concat();
+        match field {
+            Field::Object(inner) => all.extend(requirements(inner, &path)),
+            Field::Values(matchers) => {
+                all.extend(matchers.iter().map(entry).collect::<Option<Vec<_>>>().map(|texts| (path, texts)));
+            }
+        }
+    }
+    all
+}
+
+fn entry(matcher: &Matcher) -> Option<(&str, bool)> {
+    if let Matcher::Equal(value) = matcher {
+        value.as_str().map(|text| (text, false))
+    } else if let Matcher::Prefix(prefix) = matcher {
+        Some((prefix, true))
+    } else if let Matcher::Wildcard(parts) = matcher {
+        parts.first().filter(|first| !first.is_empty()).map(|first| (first.as_str(), true))
+    } else {
+        None
+    }
+}

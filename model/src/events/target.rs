@@ -1,0 +1,217 @@
+//! Where a delivery goes, with which input and role, and how often it is retried.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_proto::events::v1 as pb;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::input::Input;
+use super::limits::{AGE_SECONDS, LONGEST_BACKOFF, RETRIES};
+use crate::core::error::{ApiError, Exception};
+
+/// The target of a rule, a schedule or a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// What receives the input.
+    pub destination: Destination,
+    /// How the input is made from the event.
+    pub input: Input,
+    /// The role that the origin's service assumes. A task needs one.
+    pub role_arn: Option<String>,
+    /// When a delivery is given up.
+    pub retry: Retry,
+}
+
+/// What receives a delivery.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Destination {
+    /// RunTask. Unless the input is the whole event, it is the task's overrides.
+    Task {
+        /// The ARN of the cluster.
+        cluster: String,
+        /// A JSON object with the other fields of the request. See [`Destination::task`].
+        parameters: String,
+    },
+    /// The log group with this ARN.
+    LogGroup(String),
+    /// The bus with this ARN. The input must be a complete event.
+    Bus(String),
+    /// An API destination.
+    Api {
+        /// Its ARN.
+        arn: String,
+        /// Replace the asterisks in its URL.
+        path: Vec<String>,
+        /// Added to the request.
+        headers: BTreeMap<String, String>,
+        /// Added to the URL.
+        query: BTreeMap<String, String>,
+    },
+    /// The SNS topic with this ARN.
+    Topic(String),
+    /// The SNS subscription with this ARN.
+    Subscriber(String),
+    /// Any operation, whose request is the input: a universal target of EventBridge Scheduler.
+    Call {
+        /// Such as `arn:aws:scheduler:::aws-sdk:ecs:updateService`.
+        arn: String,
+        /// Botocore's name, such as `ecs`.
+        service: String,
+        /// Such as `UpdateService`.
+        operation: String,
+    },
+}
+
+/// A retry policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    /// Attempts after the first.
+    pub retries: u32,
+    /// No attempt starts later than this after the event.
+    pub max_age_seconds: u32,
+}
+
+// === impl Target ===
+
+impl Target {
+    /// A target that receives the event as it is, without a role, with the default retries.
+    pub fn plain(destination: Destination) -> Self {
+        Self { destination, input: Input::Event, role_arn: None, retry: Retry::default() }
+    }
+
+    /// The length of its texts.
+    pub(super) fn bytes(&self) -> usize {
+        let pairs =
+            |map: &BTreeMap<String, String>| map.iter().map(|(a, b)| a.len() + b.len()).sum::<usize>();
+        let settings = match &self.destination {
+            Destination::Task { parameters, .. } => parameters.len(),
+            Destination::Api { path, headers, query, .. } => {
+                path.iter().map(String::len).sum::<usize>() + pairs(headers) + pairs(query)
+            }
+            Destination::LogGroup(_)
+            | Destination::Bus(_)
+            | Destination::Topic(_)
+            | Destination::Subscriber(_)
+            | Destination::Call { .. } => 0,
+        };
+        let input = match &self.input {
+            Input::Event => 0,
+            Input::Constant(text) | Input::Path(text) => text.len(),
+            Input::Template { paths, template } => pairs(paths) + template.len(),
+        };
+        self.destination.arn().len() + settings + input
+    }
+}
+
+// === impl Destination ===
+
+impl Destination {
+    /// RunTask in a cluster. Checks what can be checked without the task definition.
+    pub fn task(cluster_arn: &str, ecs: &pb::EcsParameters) -> Result<Self, ApiError> {
+        let invalid = |text: &str| Err(ApiError::new(Exception::Validation, text));
+        if ecs.task_definition_arn().is_empty() {
+            return invalid("EcsParameters.TaskDefinitionArn is required.");
+        }
+        if !(1..=10).contains(&ecs.task_count.unwrap_or(1)) {
+            return invalid("EcsParameters.TaskCount must be from 1 to 10.");
+        }
+        if !matches!(ecs.launch_type(), "" | "EC2" | "FARGATE" | "EXTERNAL") {
+            return invalid("EcsParameters.LaunchType must be EC2, FARGATE or EXTERNAL.");
+        }
+        if !ecs.launch_type().is_empty() && !ecs.capacity_provider_strategy.is_empty() {
+            return invalid("EcsParameters cannot have both LaunchType and CapacityProviderStrategy.");
+        }
+        if !matches!(ecs.propagate_tags(), "" | "TASK_DEFINITION") {
+            return invalid("EcsParameters.PropagateTags must be TASK_DEFINITION.");
+        }
+        let mut request = run_task(ecs);
+        prune(&mut request);
+        Ok(Self::Task { cluster: cluster_arn.to_owned(), parameters: request.to_string() })
+    }
+
+    /// The ARN of what receives the input.
+    pub fn arn(&self) -> &str {
+        match self {
+            Self::Task { cluster: arn, .. }
+            | Self::LogGroup(arn)
+            | Self::Bus(arn)
+            | Self::Api { arn, .. }
+            | Self::Call { arn, .. }
+            | Self::Topic(arn)
+            | Self::Subscriber(arn) => arn,
+        }
+    }
+}
+
+// === impl Retry ===
+
+impl Default for Retry {
+    fn default() -> Self {
+        Self { retries: RETRIES, max_age_seconds: *AGE_SECONDS.end() }
+    }
+}
+
+impl Retry {
+    /// Reads `MaximumRetryAttempts` and `MaximumEventAgeInSeconds`.
+    pub fn parse(retries: Option<i32>, max_age_seconds: Option<i32>) -> Result<Self, ApiError> {
+        let read = |name: &str, given: Option<i32>, range: std::ops::RangeInclusive<u32>| match given {
+            None => Ok(*range.end()),
+            Some(given) => u32::try_from(given).ok().filter(|it| range.contains(it)).ok_or_else(|| {
+                let text = format!("{name} must be from {} to {}.", range.start(), range.end());
+                ApiError::new(Exception::Validation, text)
+            }),
+        };
+        Ok(Self {
+            retries: read("MaximumRetryAttempts", retries, 0..=RETRIES)?,
+            max_age_seconds: read("MaximumEventAgeInSeconds", max_age_seconds, AGE_SECONDS)?,
+        })
+    }
+
+    /// The wait after this many failed attempts: one second, doubled each time.
+    pub fn backoff(attempts: u32) -> Duration {
+        Duration::from_secs(1 << attempts.saturating_sub(1).min(16)).min(LONGEST_BACKOFF)
+    }
+}
+
+fn run_task(ecs: &pb::EcsParameters) -> Value {
+    let network = ecs.network_configuration.as_ref().and_then(|it| it.awsvpc_configuration.as_ref());
+    let strategy = ecs.capacity_provider_strategy.iter();
+    let (constraints, placement) = (ecs.placement_constraints.iter(), ecs.placement_strategy.iter());
+    json!({
+        "taskDefinition": ecs.task_definition_arn,
+        "count": ecs.task_count,
+        "launchType": ecs.launch_type,
+        "platformVersion": ecs.platform_version,
+        "group": ecs.group,
+        "enableECSManagedTags": ecs.enable_ecs_managed_tags,
+        "enableExecuteCommand": ecs.enable_execute_command,
+        "propagateTags": ecs.propagate_tags,
+        "referenceId": ecs.reference_id,
+        "networkConfiguration": network.map(|it| json!({"awsvpcConfiguration": {
+            "subnets": it.subnets,
+            "securityGroups": it.security_groups,
+            "assignPublicIp": it.assign_public_ip,
+        }})),
+        "capacityProviderStrategy": Value::from_iter(
+            strategy.map(|it| json!({"capacityProvider": it.capacity_provider, "weight": it.weight, "base": it.base}))
+        ),
+        "placementConstraints": Value::from_iter(
+            constraints.map(|it| json!({"type": it.r#type, "expression": it.expression}))
+        ),
+        "placementStrategy": Value::from_iter(placement.map(|it| json!({"type": it.r#type, "field": it.field}))),
+        "tags": Value::from_iter(ecs.tags.iter().map(|it| json!({"key": it.key, "value": it.value}))),
+    })
+}
+
+/// Removes null and empty fields, which tools send for settings that are not given.
+fn prune(value: &mut Value) {
+    if let Some(fields) = value.as_object_mut() {
+        fields.values_mut().for_each(prune);
+        fields
+            .retain(|_, it| !it.is_null() && *it != "" && it.as_array().is_none_or(|list| !list.is_empty()));
+    } else if let Some(items) = value.as_array_mut() {
+        items.iter_mut().for_each(prune);
+    }
+}

@@ -1,0 +1,59 @@
+//! The operations of EventBridge, from a request to a command or a response.
+
+use std::collections::BTreeMap;
+
+use berth_proto::events::v1 as pb;
+
+use super::Command;
+use crate::command;
+use crate::core::error::{ApiError, Exception};
+use crate::core::page::{self, Order, Page};
+use crate::core::tag;
+
+pub mod bus;
+pub mod connection;
+pub mod destination;
+pub mod event;
+pub mod rule;
+pub mod target;
+
+impl From<Command> for command::Command {
+    fn from(command: Command) -> Self {
+        Self::Events(Box::new(command))
+    }
+}
+
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(Exception::Validation, message)
+}
+
+/// Errors of shared code have ECS's exception.
+fn as_validation(error: ApiError) -> ApiError {
+    invalid(error.message)
+}
+
+fn check_name(field: &str, name: &str, length: usize) -> Result<(), ApiError> {
+    let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b".-_".contains(&it);
+    if (1..=length).contains(&name.len()) && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(invalid(format!("{field} must have 1 to {length} letters, digits, dots, hyphens or underscores.")))
+}
+
+fn tags(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value()))).map_err(as_validation)
+}
+
+fn page_of<T>(
+    items: impl IntoIterator<Item = T>,
+    (next_token, limit): (Option<&str>, Option<i32>),
+    key: impl Fn(&T) -> String,
+) -> Result<Page<T>, ApiError> {
+    let bounds = page::parse(next_token, limit, page::DEFAULT_RESULTS).map_err(as_validation)?;
+    Ok(bounds.cut(items, Order::Ascending, key))
+}
+
+/// `None` for a text that is absent or empty.
+fn given(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}

@@ -1,0 +1,156 @@
+//! Event buses, and the tags of buses and rules.
+
+use std::collections::BTreeMap;
+
+use berth_proto::events::v1 as pb;
+
+use super::{check_name, invalid, page_of, tags};
+use crate::core::error::ApiError;
+use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
+use crate::events::{Bus, Command, DEFAULT_BUS, Tagged, view};
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// CreateEventBus.
+pub fn create(
+    request: &pb::CreateEventBusRequest,
+    region: &State,
+    admission: &mut Admission,
+) -> Accepted<pb::CreateEventBusResponse> {
+    check_name("Name", request.name(), 256)?;
+    let bus = Bus {
+        description: request.description.clone(),
+        log_config: log_config(request.log_config.as_ref())?,
+        tags: tags(&request.tags)?,
+        created_at: Some(admission.now),
+        updated_at: Some(admission.now),
+    };
+    let response = pb::CreateEventBusResponse {
+        event_bus_arn: Some(view::bus_arn(request.name(), region)),
+        description: request.description.clone(),
+        log_config: request.log_config.clone(),
+    };
+    Ok((response, Command::CreateBus { name: request.name().to_owned(), bus }.into()))
+}
+
+/// UpdateEventBus.
+pub fn update(
+    request: &pb::UpdateEventBusRequest,
+    region: &State,
+    _: &mut Admission,
+) -> Accepted<pb::UpdateEventBusResponse> {
+    let name = view::bus(request.name(), region)?;
+    let response = pb::UpdateEventBusResponse {
+        arn: Some(view::bus_arn(name, region)),
+        name: Some(name.to_owned()),
+        description: request.description.clone(),
+        log_config: request.log_config.clone(),
+    };
+    let (description, log_config) = (request.description.clone(), log_config(request.log_config.as_ref())?);
+    Ok((response, Command::UpdateBus { name: name.to_owned(), description, log_config }.into()))
+}
+
+/// DeleteEventBus. Deleting one that does not exist is no error.
+pub fn delete(
+    request: &pb::DeleteEventBusRequest,
+    region: &State,
+    _: &mut Admission,
+) -> Accepted<pb::DeleteEventBusResponse> {
+    match view::bus_name(request.name(), region) {
+        DEFAULT_BUS => Err(invalid("Cannot delete event bus default.")),
+        name => Ok((pb::DeleteEventBusResponse {}, Command::DeleteBus(name.to_owned()).into())),
+    }
+}
+
+/// DescribeEventBus.
+pub fn describe(
+    request: &pb::DescribeEventBusRequest,
+    region: &State,
+) -> Result<pb::DescribeEventBusResponse, ApiError> {
+    let name = view::bus(request.name(), region)?;
+    let pb::EventBus { name: shown, arn, description, creation_time, last_modified_time } =
+        render(name, region);
+    let log_config = region.events.buses.get(name).and_then(|bus| bus.log_config.as_ref());
+    Ok(pb::DescribeEventBusResponse {
+        name: shown,
+        arn,
+        description,
+        log_config: log_config.map(Wire::to_owned_message),
+        creation_time,
+        last_modified_time,
+        dropped_events: i64::try_from(region.events.inbox.dropped).ok().filter(|_| name == DEFAULT_BUS),
+    })
+}
+
+/// ListEventBuses.
+pub fn list(
+    request: &pb::ListEventBusesRequest,
+    region: &State,
+) -> Result<pb::ListEventBusesResponse, ApiError> {
+    let custom = region.events.buses.keys().map(String::as_str).filter(|name| *name != DEFAULT_BUS);
+    let names = custom.chain([DEFAULT_BUS]).filter(|name| name.starts_with(request.name_prefix()));
+    let page = page_of(names, (request.next_token.as_deref(), request.limit), |name| (*name).to_owned())?;
+    let event_buses = page.items.into_iter().map(|name| render(name, region)).collect();
+    Ok(pb::ListEventBusesResponse { event_buses, next_token: page.next_token })
+}
+
+/// TagResource.
+pub fn tag(
+    request: &pb::TagResourceRequest,
+    region: &State,
+    _: &mut Admission,
+) -> Accepted<pb::TagResourceResponse> {
+    let resource = view::tagged(request.resource_arn(), region)?;
+    Ok((
+        pb::TagResourceResponse {},
+        Command::Tag { resource, put: tags(&request.tags)?, remove: Vec::new() }.into(),
+    ))
+}
+
+/// UntagResource.
+pub fn untag(
+    request: &pb::UntagResourceRequest,
+    region: &State,
+    _: &mut Admission,
+) -> Accepted<pb::UntagResourceResponse> {
+    let resource = view::tagged(request.resource_arn(), region)?;
+    let command = Command::Tag { resource, put: BTreeMap::new(), remove: request.tag_keys.clone() };
+    Ok((pb::UntagResourceResponse {}, command.into()))
+}
+
+/// ListTagsForResource.
+pub fn list_tags(
+    request: &pb::ListTagsForResourceRequest,
+    region: &State,
+) -> Result<pb::ListTagsForResourceResponse, ApiError> {
+    let stored = match view::tagged(request.resource_arn(), region)? {
+        Tagged::Bus(name) => region.events.buses.get(view::bus(&name, region)?).map(|bus| &bus.tags),
+        Tagged::Rule(key) => Some(&view::rule(&key, region)?.tags),
+    };
+    let tag =
+        |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
+    Ok(pb::ListTagsForResourceResponse { tags: stored.into_iter().flatten().map(tag).collect() })
+}
+
+fn log_config(config: Option<&pb::LogConfig>) -> Result<Option<Wire<pb::LogConfig>>, ApiError> {
+    if config.is_some_and(|it| {
+        !matches!(it.level(), "" | "OFF") || !matches!(it.include_detail(), "" | "NONE" | "FULL")
+    }) {
+        return Err(invalid(
+            "Bus logging is not supported: LogConfig.Level must be OFF. Use a log group as a target.",
+        ));
+    }
+    Ok(config.cloned().map(Wire::new))
+}
+
+fn render(name: &str, region: &State) -> pb::EventBus {
+    let bus = region.events.buses.get(name);
+    pb::EventBus {
+        name: Some(name.to_owned()),
+        arn: Some(view::bus_arn(name, region)),
+        description: bus.and_then(|bus| bus.description.clone()),
+        creation_time: bus.and_then(|bus| bus.created_at).map(Timestamp::to_message),
+        last_modified_time: bus.and_then(|bus| bus.updated_at).map(Timestamp::to_message),
+    }
+}

@@ -1,0 +1,166 @@
+//! API destinations.
+
+use berth_proto::events::v1 as pb;
+
+use super::connection::check_url;
+use super::{check_name, invalid, page_of};
+use crate::core::arn::uuid;
+use crate::core::error::{ApiError, Exception};
+use crate::events::{ApiDestination, Command, view};
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// Requests per second, unless another rate is given. Source: EventBridge quotas.
+const DEFAULT_RATE: u32 = 300;
+const METHODS: [&str; 7] = ["POST", "GET", "HEAD", "OPTIONS", "PUT", "PATCH", "DELETE"];
+
+/// CreateApiDestination.
+pub fn create(
+    request: &pb::CreateApiDestinationRequest,
+    region: &State,
+    admission: &mut Admission,
+) -> Accepted<pb::CreateApiDestinationResponse> {
+    let name = request.name();
+    check_name("Name", name, 64)?;
+    if region.events.destinations.contains_key(name) {
+        return Err(ApiError::new(
+            Exception::ResourceAlreadyExists,
+            format!("API destination {name} already exists."),
+        ));
+    }
+    let destination = ApiDestination {
+        name: name.to_owned(),
+        id: uuid(admission.ids.number()),
+        generation: 1,
+        description: request.description.clone(),
+        connection_arn: view::connection(request.connection_arn(), region)?.arn(region.scope()),
+        endpoint: request.invocation_endpoint().to_owned(),
+        method: request.http_method().to_owned(),
+        rate: rate(request.invocation_rate_limit_per_second, DEFAULT_RATE)?,
+        created_at: admission.now,
+        updated_at: admission.now,
+    };
+    let pb::ApiDestination {
+        api_destination_arn,
+        api_destination_state,
+        creation_time,
+        last_modified_time,
+        ..
+    } = render(&destination, region);
+    let response = pb::CreateApiDestinationResponse {
+        api_destination_arn,
+        api_destination_state,
+        creation_time,
+        last_modified_time,
+    };
+    Ok((response, store(destination)?.into()))
+}
+
+/// UpdateApiDestination. Pending deliveries use the new settings.
+pub fn update(
+    request: &pb::UpdateApiDestinationRequest,
+    region: &State,
+    admission: &mut Admission,
+) -> Accepted<pb::UpdateApiDestinationResponse> {
+    let known = view::destination(request.name(), region)?.clone();
+    let connection =
+        request.connection_arn.as_deref().map(|arn| view::connection(arn, region)).transpose()?;
+    let destination = ApiDestination {
+        generation: known.generation + 1,
+        description: request.description.clone().or(known.description),
+        connection_arn: connection.map_or(known.connection_arn, |it| it.arn(region.scope())),
+        endpoint: request.invocation_endpoint.clone().unwrap_or(known.endpoint),
+        method: request.http_method.clone().unwrap_or(known.method),
+        rate: rate(request.invocation_rate_limit_per_second, known.rate)?,
+        updated_at: admission.now,
+        ..known
+    };
+    let pb::ApiDestination {
+        api_destination_arn,
+        api_destination_state,
+        creation_time,
+        last_modified_time,
+        ..
+    } = render(&destination, region);
+    let response = pb::UpdateApiDestinationResponse {
+        api_destination_arn,
+        api_destination_state,
+        creation_time,
+        last_modified_time,
+    };
+    Ok((response, store(destination)?.into()))
+}
+
+/// DeleteApiDestination.
+pub fn delete(
+    request: &pb::DeleteApiDestinationRequest,
+    region: &State,
+    _: &mut Admission,
+) -> Accepted<pb::DeleteApiDestinationResponse> {
+    let name = view::destination(request.name(), region)?.name.clone();
+    Ok((pb::DeleteApiDestinationResponse {}, Command::DeleteDestination(name).into()))
+}
+
+/// DescribeApiDestination.
+pub fn describe(
+    request: &pb::DescribeApiDestinationRequest,
+    region: &State,
+) -> Result<pb::DescribeApiDestinationResponse, ApiError> {
+    let known = view::destination(request.name(), region)?;
+    let shown = render(known, region);
+    Ok(pb::DescribeApiDestinationResponse {
+        api_destination_arn: shown.api_destination_arn,
+        name: shown.name,
+        description: known.description.clone(),
+        api_destination_state: shown.api_destination_state,
+        connection_arn: shown.connection_arn,
+        invocation_endpoint: shown.invocation_endpoint,
+        http_method: shown.http_method,
+        invocation_rate_limit_per_second: shown.invocation_rate_limit_per_second,
+        creation_time: shown.creation_time,
+        last_modified_time: shown.last_modified_time,
+    })
+}
+
+/// ListApiDestinations.
+pub fn list(
+    request: &pb::ListApiDestinationsRequest,
+    region: &State,
+) -> Result<pb::ListApiDestinationsResponse, ApiError> {
+    let connection = request.connection_arn();
+    let all = region.events.destinations.values().filter(|it| {
+        it.name.starts_with(request.name_prefix())
+            && (connection.is_empty() || it.connection_arn == connection)
+    });
+    let page = page_of(all, (request.next_token.as_deref(), request.limit), |it| it.name.clone())?;
+    let api_destinations = page.items.into_iter().map(|it| render(it, region)).collect();
+    Ok(pb::ListApiDestinationsResponse { api_destinations, next_token: page.next_token })
+}
+
+fn rate(given: Option<i32>, default: u32) -> Result<u32, ApiError> {
+    let rate = given.map_or(Some(default), |it| u32::try_from(it).ok().filter(|rate| *rate > 0));
+    rate.ok_or_else(|| invalid("InvocationRateLimitPerSecond must be at least 1."))
+}
+
+fn store(destination: ApiDestination) -> Result<Command, ApiError> {
+    check_url("InvocationEndpoint", &destination.endpoint)?;
+    if !METHODS.contains(&destination.method.as_str()) {
+        return Err(invalid(format!("HttpMethod must be one of {}.", METHODS.join(", "))));
+    }
+    Ok(Command::PutDestination(Box::new(destination)))
+}
+
+fn render(destination: &ApiDestination, region: &State) -> pb::ApiDestination {
+    let is_active = view::connection(&destination.connection_arn, region).is_ok();
+    pb::ApiDestination {
+        api_destination_arn: Some(destination.arn(region.scope())),
+        name: Some(destination.name.clone()),
+        api_destination_state: Some(if is_active { "ACTIVE" } else { "INACTIVE" }.to_owned()),
+        connection_arn: Some(destination.connection_arn.clone()),
+        invocation_endpoint: Some(destination.endpoint.clone()),
+        http_method: Some(destination.method.clone()),
+        invocation_rate_limit_per_second: i32::try_from(destination.rate).ok(),
+        creation_time: Some(destination.created_at.to_message()),
+        last_modified_time: Some(destination.updated_at.to_message()),
+    }
+}

@@ -1,0 +1,116 @@
+//! PutEvents and TestEventPattern.
+
+use berth_proto::events::v1 as pb;
+use serde_json::Value;
+
+use super::invalid;
+use crate::core::arn::uuid;
+use crate::core::error::{ApiError, Exception};
+use crate::core::time::Timestamp;
+use crate::events::event::Event;
+use crate::events::inbox::Custom;
+use crate::events::limits::{BATCH_BYTES, ENTRIES, EVENT_BYTES, MATCH_STEPS};
+use crate::events::pattern::{Fields, Pattern};
+use crate::events::{Command, view};
+use crate::state::State;
+use crate::validate::{Admission, Decided};
+
+/// The end of the year 9999, after which a time has no RFC 3339 form.
+const LAST_SECOND: i64 = 253_402_300_799;
+
+/// PutEvents. Events on a bus where no rule listens are not stored.
+pub fn put(
+    request: &pb::PutEventsRequest,
+    region: &State,
+    admission: &mut Admission,
+) -> Decided<pb::PutEventsResponse> {
+    if !(1..=ENTRIES).contains(&request.entries.len()) {
+        return Err(invalid(format!("Entries must have 1 to {ENTRIES} elements.")));
+    }
+    let (mut entries, mut events) = (Vec::new(), Vec::new());
+    for entry in &request.entries {
+        let id = admission.ids.number();
+        entries.push(match compose(entry, id, region, admission.now) {
+            Ok(event) => {
+                events.push(event);
+                pb::PutEventsResultEntry { event_id: Some(uuid(id)), ..Default::default() }
+            }
+            Err((code, message)) => pb::PutEventsResultEntry {
+                event_id: None,
+                error_code: Some(code.to_owned()),
+                error_message: Some(message),
+            },
+        });
+    }
+    if events.iter().map(|event| event.text.len()).sum::<usize>() > BATCH_BYTES {
+        return Err(invalid(format!("The total size of the entries exceeds {BATCH_BYTES} bytes.")));
+    }
+    let failed_entry_count = i32::try_from(entries.len() - events.len()).ok();
+    events.retain(|event| region.events.rules_of(&event.bus).any(|rule| rule.is_listening()));
+    let command = (!events.is_empty()).then(|| Command::PutEvents(events).into());
+    Ok((pb::PutEventsResponse { failed_entry_count, entries }, command))
+}
+
+/// TestEventPattern.
+pub fn test(
+    request: &pb::TestEventPatternRequest,
+    _: &State,
+) -> Result<pb::TestEventPatternResponse, ApiError> {
+    let pattern = parse_pattern(request.event_pattern())?;
+    if request.event().len() > EVENT_BYTES {
+        return Err(invalid(format!("An event can have at most {EVENT_BYTES} bytes.")));
+    }
+    let event = serde_json::from_str(request.event()).ok().filter(Value::is_object);
+    let event = event.ok_or_else(|| invalid("Parameter Event is not valid: it must be a JSON object."))?;
+    let result = pattern.matches(&Fields::of(&event));
+    let result =
+        result.ok_or_else(|| invalid(format!("Matching this event takes more than {MATCH_STEPS} steps.")))?;
+    Ok(pb::TestEventPatternResponse { result: Some(result) })
+}
+
+pub(super) fn parse_pattern(text: &str) -> Result<Pattern, ApiError> {
+    Pattern::parse(text).map_err(|mistake| {
+        ApiError::new(
+            Exception::InvalidEventPattern,
+            format!("Event pattern is not valid. Reason: {mistake}."),
+        )
+    })
+}
+
+/// The event of an entry, or the entry's error code and message.
+fn compose(
+    entry: &pb::PutEventsRequestEntry,
+    id: u128,
+    region: &State,
+    now: Timestamp,
+) -> Result<Custom, (&'static str, String)> {
+    let (source, detail_type, detail) = (entry.source(), entry.detail_type(), entry.detail());
+    for (name, value) in [("Source", source), ("DetailType", detail_type), ("Detail", detail)] {
+        if value.is_empty() {
+            return Err((
+                "InvalidArgument",
+                format!("Parameter {name} is not valid. Reason: {name} is a required argument."),
+            ));
+        }
+    }
+    if source.starts_with("aws.") || source == "berth" {
+        return Err(("NotAuthorizedForSourceException", "Not authorized for the source.".to_owned()));
+    }
+    if entry.time.is_some_and(|time| !(0..=LAST_SECOND).contains(&time.seconds)) {
+        return Err(("InvalidArgument", "Time must be between the years 1970 and 9999.".to_owned()));
+    }
+    let bus = view::bus(entry.event_bus_name(), region)
+        .map_err(|error| ("ResourceNotFoundException", error.message))?;
+    let time = entry.time.as_ref().map_or(now, Timestamp::from_message);
+    let text =
+        Event { id, source, detail_type, time, resources: &entry.resources, detail }.to_json(region.scope());
+    if text.len() > EVENT_BYTES {
+        return Err(("InvalidArgument", format!("An event can have at most {EVENT_BYTES} bytes.")));
+    }
+    // The whole event is one level deeper than its detail, and the parser's depth is limited.
+    let is_object = |text: &str| serde_json::from_str::<Value>(text).is_ok_and(|value| value.is_object());
+    if !is_object(detail) || !is_object(&text) {
+        return Err(("MalformedDetail", "Detail is malformed.".to_owned()));
+    }
+    Ok(Custom { bus: bus.to_owned(), text: text.into(), is_forwarded: false, hops: 0 })
+}
