@@ -37,12 +37,12 @@ export const isFailure = task => {
   const failed = (task.containers || []).some(container => container.exitCode);
   return !ORDINARY.has(task.stopCode) && (task.stopCode !== 'EssentialContainerExited' || failed);
 };
-/** Failures that are alike, as one: the newest, and how many there were. */
+/** Failures that are alike, as one: the newest, and how many there were. Its `kind` stays the same when another occurs. */
 export function alike(tasks) {
   const kinds = new Map();
   for (const task of [...tasks].sort((left, right) => right.stoppedAt - left.stoppedAt)) {
     const kind = [task.clusterArn, task.group, task.taskDefinitionArn, exitCodes(task), whyStopped(task)].join();
-    const first = kinds.get(kind) || { ...task, times: 0 };
+    const first = kinds.get(kind) || { ...task, kind, times: 0 };
     kinds.set(kind, { ...first, times: first.times + 1 });
   }
   return [...kinds.values()];

@@ -107,7 +107,8 @@ export function Start() {
 
 /** Tasks that ended other than they should, with why, and their last words. */
 export const Stopped = ({ tasks, title = 'Tasks that failed in the last hour' }) => tasks.length > 0 && html`<h2>${title}</h2>
-  <${Table} label=${title} rows=${tasks} id=${row => row.taskArn} detail=${row => html`<${LastLines} task=${row} />`} columns=${[
+  <${Table} label=${title} rows=${tasks} id=${row => row.kind ?? row.taskArn} detail=${row => html`<${LastLines} key=${row.taskArn} task=${row} />`}
+    called=${row => row.kind ? `failures of ${serviceOf(row) || short(row.taskDefinitionArn)}` : brief(row.taskArn)} columns=${[
     { name: 'Task', cell: row => html`<a href=${to('task', clusterOf(row.taskArn), short(row.taskArn))}>${brief(row.taskArn)}</a>` },
     { name: 'Group', by: row => row.group, cell: row => serviceOf(row)
       ? html`<a href=${to('service', clusterOf(row.taskArn), serviceOf(row))}>${serviceOf(row)}</a>` : short(row.taskDefinitionArn) },
