@@ -75,6 +75,9 @@ pub struct Args {
     /// The private key (PEM) of --aws-tls-certificate.
     #[arg(long, value_name = "FILE")]
     aws_tls_key: Option<PathBuf>,
+    /// Let plain connections from this host satisfy `aws:SecureTransport`, as behind a local proxy that terminates TLS.
+    #[arg(long)]
+    aws_trust_loopback: bool,
     /// The age at which the keys of joined hosts are renewed [default: 7d].
     #[arg(long, value_name = "DURATION")]
     host_key_renewal: Option<NonZeroDuration>,
@@ -161,6 +164,8 @@ pub struct Args {
     drivers: Option<PathBuf>,
     #[command(flatten)]
     blob: blobs::Args,
+    #[command(flatten)]
+    smtp: crate::mail::Args,
     /// Log filter, in RUST_LOG syntax [default: info,openraft=off,fjall=warn,lsm_tree=warn].
     #[arg(long, env = "BERTH_LOG", value_name = "FILTER")]
     log: Option<String>,
@@ -216,6 +221,8 @@ pub struct Config {
     pub aws_tls_certificate: Option<PathBuf>,
     /// The private key of that certificate.
     pub aws_tls_key: Option<PathBuf>,
+    /// Count plain connections from a loopback address as encrypted.
+    pub aws_trust_loopback: bool,
     /// The age at which the keys of joined hosts are renewed.
     pub host_key_renewal: NonZeroDuration,
     /// Regions that calls may be in beside the deployment's own; `*` for any.
@@ -279,6 +286,8 @@ pub struct Config {
     pub otlp_endpoint: Option<String>,
     /// The blob store.
     pub blob: blobs::Config,
+    /// The SMTP server.
+    pub smtp: crate::mail::Config,
 }
 
 /// What to do with a configuration.
@@ -325,6 +334,7 @@ impl Default for Config {
             aws_tls: false,
             aws_tls_certificate: None,
             aws_tls_key: None,
+            aws_trust_loopback: false,
             host_key_renewal: NonZeroDuration::from_secs(7 * 24 * 3600),
             regions: Vec::new(),
             calls_per_key: CALLS_PER_KEY,
@@ -357,6 +367,7 @@ impl Default for Config {
             log_json: false,
             otlp_endpoint: None,
             blob: blobs::Config::default(),
+            smtp: crate::mail::Config::default(),
         }
     }
 }
@@ -410,6 +421,7 @@ impl Args {
             aws_tls: self.aws_tls || file.aws_tls || self.aws_tls_key.is_some() || file.aws_tls_key.is_some(),
             aws_tls_certificate: self.aws_tls_certificate.or(file.aws_tls_certificate),
             aws_tls_key: self.aws_tls_key.or(file.aws_tls_key),
+            aws_trust_loopback: self.aws_trust_loopback || file.aws_trust_loopback,
             host_key_renewal: self.host_key_renewal.unwrap_or(file.host_key_renewal),
             regions: if self.regions.is_empty() { file.regions } else { self.regions },
             calls_per_key: self.calls_per_key.unwrap_or(file.calls_per_key),
@@ -445,6 +457,7 @@ impl Args {
             log_json: self.log_json || file.log_json,
             otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),
             blob: self.blob.over(file.blob),
+            smtp: self.smtp.over(file.smtp),
         }
     }
 }

@@ -48,6 +48,7 @@ impl Config {
             mistakes.push("--registry-host must be HOST:PORT or a domain name, without a scheme".into());
         }
         mistakes.extend(self.blob.mistakes());
+        mistakes.extend(self.smtp.mistakes());
         mistakes.extend(self.consensus().mistakes());
         mistakes.extend(self.addressing().err().map(|mistake| format!("task_network: {mistake}")));
         mistakes.extend(self.pool().err().map(|mistake| format!("traffic_addresses: {mistake}")));

@@ -92,6 +92,7 @@ impl Node {
     fn member(&self, member: &Member, unknown: &mut Option<String>) -> Value {
         match (member.many, &self.text) {
             (Many::One, _) => self.value(&member.shape, unknown),
+            (Many::Map, _) => self.map(&member.shape, unknown),
             // So clients write a list that has nothing in it.
             (_, Some(text)) if text.is_empty() => Value::Array(Vec::new()),
             // What is no list is refused where every wrong kind is.
@@ -103,9 +104,27 @@ impl Node {
         }
     }
 
+    /// `entry.N.key` and `entry.N.value`, or `Name` and `Value`.
+    fn map(&self, shape: &Shape, unknown: &mut Option<String>) -> Value {
+        let entries = self.part(&["entry"]).unwrap_or(self).parts.values().filter_map(|entry| {
+            let key = entry.part(&["key", "Name"])?.text.clone()?;
+            Some((key, entry.part(&["value", "Value"])?.value(shape, unknown)))
+        });
+        Value::Object(entries.collect())
+    }
+
+    fn part(&self, names: &[&str]) -> Option<&Self> {
+        names.iter().find_map(|name| self.parts.get(&Part::from(*name)))
+    }
+
     fn value(&self, shape: &Shape, unknown: &mut Option<String>) -> Value {
         if let (Shape::Message(message), None) = (shape, &self.text) {
             return self.object(Schema::get().at(*message), unknown);
+        }
+        if let Shape::BareList(list) = shape
+            && let Some(items) = Schema::get().at(*list).members.first()
+        {
+            return self.member(items, unknown);
         }
         let text = self.text.clone().unwrap_or_default();
         let typed = match shape {
@@ -138,6 +157,15 @@ mod tests {
             "MaxResults": 5,
         });
         assert_eq!(of("berth.ec2.v1.DescribeSubnetsRequest", form), (expected, None));
+    }
+
+    #[test]
+    fn maps_are_lists_of_entries() {
+        let form = "Attributes.entry.1.key=DisplayName&Attributes.entry.1.value=";
+        assert_eq!(of("berth.sns.v1.CreateTopicRequest", form).0, json!({"Attributes": {"DisplayName": ""}}));
+        let form = "MessageAttributes.entry.1.Name=a&MessageAttributes.entry.1.Value.DataType=String";
+        let expected = json!({"MessageAttributes": {"a": {"DataType": "String"}}});
+        assert_eq!(of("berth.sns.v1.PublishRequest", form).0, expected);
     }
 
     #[test]

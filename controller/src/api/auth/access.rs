@@ -18,6 +18,11 @@ const PROXIES: &str = "/berth.traffic.v1.";
 /// Whoever asks it brings the word of somebody else.
 const WEB_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/AssumeRoleWithWebIdentity";
 
+/// Its token is the proof.
+const CONFIRM_SUBSCRIPTION: &str = "/berth.sns.v1.Topics/ConfirmSubscription";
+/// Where the AWS endpoint serves that operation as a link.
+pub(crate) const CONFIRMATION_PATH: &str = "/sns/confirm";
+
 /// Everybody may ask who it is.
 const CALLER_IDENTITY: &str = "/berth.sts.v1.SecurityTokens/GetCallerIdentity";
 
@@ -29,7 +34,7 @@ const OPERATIONS_OF_AGENTS: [&str; 2] = [
 
 /// Whether a call needs no principal.
 pub(crate) fn is_open_to_all(path: &str) -> bool {
-    path.starts_with(HEALTH) || path == WEB_IDENTITY || path == super::host::JOIN
+    path.starts_with(HEALTH) || [WEB_IDENTITY, CONFIRM_SUBSCRIPTION, super::host::JOIN].contains(&path)
 }
 
 /// Refuses a call that its caller's role has no business with.

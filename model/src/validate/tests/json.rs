@@ -24,8 +24,8 @@ pub(crate) fn message<M: Message + Default>(json: &Json) -> M {
 
 /// The same, or what is wrong with the JSON.
 pub(super) fn try_message<M: Message + Default>(json: &Json) -> Result<M, String> {
-    let name = std::any::type_name::<M>().rsplit("::").next().expect("a type has a name");
-    Ok(typed(&dynamic(&descriptor(name), json)?))
+    let name = std::any::type_name::<M>().replace("berth_proto", "berth").replace("::", ".");
+    Ok(typed(&dynamic(&POOL.get_message_by_name(&name).expect("a message of the schema"), json)?))
 }
 
 /// The typed message of a dynamic one.

@@ -1,0 +1,251 @@
+//! Email through the operator's SMTP server: the `--smtp-*` flags, the table `[smtp]` of the configuration file, and sending.
+//!
+//! The credentials and the CA are read for each message, so they can be replaced without a restart.
+
+use std::path::{Path, PathBuf};
+
+use http::Uri;
+use lettre::message::header::ContentType;
+use lettre::message::{Mailbox, Message};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
+use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
+use serde::{Deserialize, Serialize};
+
+use crate::limits::WEB_TIMEOUT;
+
+// The flags of the SMTP server. A doc comment would replace the description of the program.
+#[derive(Clone, Debug, clap::Args)]
+#[group(id = "smtp")]
+pub(crate) struct Args {
+    /// SMTP server for email subscriptions: smtp://HOST[:587] (STARTTLS), smtps://HOST[:465] or
+    /// smtp+plain://HOST[:25] (no encryption).
+    #[arg(long, env = "BERTH_SMTP_URL", value_name = "URL")]
+    smtp_url: Option<String>,
+    /// Sender of email, such as "Berth <berth@example.com>".
+    #[arg(long, env = "BERTH_SMTP_FROM", value_name = "ADDRESS")]
+    smtp_from: Option<String>,
+    /// JSON file with "username" and "password" for the SMTP server.
+    #[arg(long, env = "BERTH_SMTP_CREDENTIALS", value_name = "FILE")]
+    smtp_credentials: Option<PathBuf>,
+    /// Additional CA certificates (PEM) to trust for the SMTP server.
+    #[arg(long, value_name = "FILE")]
+    smtp_ca: Option<PathBuf>,
+}
+
+/// The SMTP server. Each setting is the flag of the same name after `--smtp-`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Config {
+    url: Option<String>,
+    from: Option<String>,
+    credentials: Option<PathBuf>,
+    ca: Option<PathBuf>,
+}
+
+/// One email in plain text.
+pub(crate) struct Mail<'a> {
+    /// The same for every attempt, so that mail clients can drop duplicates.
+    pub(crate) id: &'a str,
+    /// Replaces the name in the sender's address, unless it is empty.
+    pub(crate) sender_name: &'a str,
+    pub(crate) to: &'a str,
+    pub(crate) subject: &'a str,
+    pub(crate) body: String,
+}
+
+/// Why an email was not sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("no SMTP server is configured: start the controllers with --smtp-url and --smtp-from")]
+    NotConfigured,
+    #[error("{0}")]
+    Settings(String),
+    #[error("cannot compose the email: {0}")]
+    Message(String),
+    /// lettre's text already includes its cause.
+    #[error("the SMTP server did not accept the email: {0}")]
+    Smtp(lettre::transport::smtp::Error),
+    #[error("the SMTP server did not respond within {WEB_TIMEOUT:?}")]
+    Timeout,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Encryption {
+    StartTls,
+    Tls,
+    Plain,
+}
+
+#[derive(Deserialize)]
+struct Login {
+    username: String,
+    password: String,
+}
+
+// === impl Args ===
+
+impl Args {
+    /// These flags over what a file said.
+    pub(crate) fn over(self, file: Config) -> Config {
+        Config {
+            url: self.smtp_url.or(file.url),
+            from: self.smtp_from.or(file.from),
+            credentials: self.smtp_credentials.or(file.credentials),
+            ca: self.smtp_ca.or(file.ca),
+        }
+    }
+}
+
+// === impl Config ===
+
+impl Config {
+    /// Everything that is wrong with the settings.
+    pub(crate) fn mistakes(&self) -> Vec<String> {
+        if self.url.is_none() {
+            let has_others = self.from.is_some() || self.credentials.is_some() || self.ca.is_some();
+            return has_others.then(|| "the --smtp-* flags need --smtp-url".to_owned()).into_iter().collect();
+        }
+        let errors = [self.transport().err(), self.sender().err()];
+        errors.into_iter().flatten().map(|error| error.to_string()).collect()
+    }
+
+    /// Hands an email to the server.
+    pub(crate) async fn send(&self, mail: Mail<'_>) -> Result<(), Error> {
+        let transport = self.transport()?;
+        let sending = Box::pin(transport.send(self.compose(mail)?));
+        let sent = tokio::time::timeout(WEB_TIMEOUT, sending).await.map_err(|_| Error::Timeout)?;
+        sent.map(drop).map_err(Error::Smtp)
+    }
+
+    fn compose(&self, mail: Mail<'_>) -> Result<Message, Error> {
+        let line = |text: &str| text.replace(char::is_control, " ");
+        let mut from = self.sender()?;
+        if !mail.sender_name.is_empty() {
+            from.name = Some(line(mail.sender_name));
+        }
+        let to = mail.to.parse::<Address>().map_err(|error| Error::Message(error.to_string()))?;
+        Message::builder()
+            .message_id(Some(format!("<{}@{}>", mail.id, from.email.domain())))
+            .from(from)
+            .to(to.into())
+            .subject(line(mail.subject))
+            .header(ContentType::TEXT_PLAIN)
+            .body(mail.body)
+            .map_err(|error| Error::Message(error.to_string()))
+    }
+
+    fn sender(&self) -> Result<Mailbox, Error> {
+        let from = self.from.as_deref().and_then(|from| from.parse().ok());
+        from.ok_or_else(|| Error::Settings("--smtp-from must be an email address".into()))
+    }
+
+    fn transport(&self) -> Result<AsyncSmtpTransport<Tokio1Executor>, Error> {
+        let (encryption, host, port) =
+            server(self.url.as_deref().ok_or(Error::NotConfigured)?).ok_or_else(|| {
+                Error::Settings(
+                    "--smtp-url must be smtp://, smtps:// or smtp+plain:// and HOST[:PORT]".into(),
+                )
+            })?;
+        let tls = match encryption {
+            Encryption::StartTls => Tls::Required(self.tls(&host)?),
+            Encryption::Tls => Tls::Wrapper(self.tls(&host)?),
+            Encryption::Plain if self.credentials.is_some() => {
+                return Err(Error::Settings("--smtp-credentials needs smtp:// or smtps://".into()));
+            }
+            Encryption::Plain => Tls::None,
+        };
+        let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host).port(port).tls(tls);
+        if let Some(path) = &self.credentials {
+            // The parser's error could quote the password.
+            let login: Login = serde_json::from_slice(&read(path)?).map_err(|_| {
+                Error::Settings(format!("{} must be JSON with \"username\" and \"password\"", path.display()))
+            })?;
+            builder = builder.credentials(Credentials::new(login.username, login.password));
+        }
+        Ok(builder.build())
+    }
+
+    fn tls(&self, host: &str) -> Result<TlsParameters, Error> {
+        let invalid = |error| Error::Settings(format!("cannot set up TLS for the SMTP server: {error}"));
+        let mut builder = TlsParameters::builder(host.to_owned());
+        if let Some(path) = &self.ca {
+            builder = builder.add_root_certificate(Certificate::from_pem(&read(path)?).map_err(invalid)?);
+        }
+        builder.build_rustls().map_err(invalid)
+    }
+}
+
+// === impl Error ===
+
+impl Error {
+    /// Whether a later attempt may succeed. Missing or wrong settings can be corrected meanwhile.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::NotConfigured | Self::Settings(_) | Self::Timeout => true,
+            Self::Message(_) => false,
+            Self::Smtp(error) => !error.is_permanent(),
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    std::fs::read(path).map_err(|error| Error::Settings(format!("cannot read {}: {error}", path.display())))
+}
+
+/// The encryption, host and port of a URL.
+fn server(url: &str) -> Option<(Encryption, String, u16)> {
+    let uri = url.parse::<Uri>().ok().filter(|uri| !url.contains(['@', '?']) && uri.path().len() <= 1)?;
+    let (encryption, default_port) = match uri.scheme_str()? {
+        "smtp" => (Encryption::StartTls, 587),
+        "smtps" => (Encryption::Tls, 465),
+        "smtp+plain" => (Encryption::Plain, 25),
+        _ => return None,
+    };
+    let host = uri.host().filter(|host| !host.is_empty())?;
+    let port = if uri.authority()?.as_str() == host { default_port } else { uri.port_u16()? };
+    Some((encryption, host.trim_matches(['[', ']']).to_owned(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(url: &str, from: &str) -> Config {
+        Config { url: Some(url.to_owned()), from: Some(from.to_owned()), ..Config::default() }
+    }
+
+    #[test]
+    fn wrong_settings_are_reported() {
+        assert_eq!(Config::default().mistakes(), Vec::<String>::new());
+        assert_eq!(
+            config("smtp+plain://[::1]:2525", "Berth <b@example.com>").mistakes(),
+            Vec::<String>::new()
+        );
+        assert_eq!(server("smtps://example.com"), Some((Encryption::Tls, "example.com".to_owned(), 465)));
+        let invalid = [
+            config("example.com:25", "b@example.com"),
+            config("smtp://user:password@example.com", "b@example.com"),
+            config("smtp://example.com:99999", "b@example.com"),
+            config("smtp+plain://example.com", "berth"),
+            Config {
+                credentials: Some("a.json".into()),
+                ..config("smtp+plain://example.com", "b@example.com")
+            },
+            Config { from: Some("b@example.com".to_owned()), ..Config::default() },
+        ];
+        for config in invalid {
+            assert_eq!(config.mistakes().len(), 1, "{config:?}");
+        }
+    }
+
+    #[test]
+    fn user_text_cannot_add_headers() {
+        let text = "a\r\nBcc: other@example.com";
+        let mail =
+            Mail { id: "1", sender_name: text, to: "ops@example.com", subject: text, body: "b".into() };
+        let message = config("smtp+plain://example.com", "b@example.com").compose(mail).unwrap();
+        assert_eq!(message.envelope().to().len(), 1);
+        assert!(!String::from_utf8(message.formatted()).unwrap().contains("\nBcc"));
+    }
+}

@@ -1,0 +1,64 @@
+//! Berth's own API for schedules and scheduled rules: the handlers.
+
+use berth_model::command::Outcome;
+use berth_model::schedules::validate::job as validate;
+use berth_proto::jobs::v1 as pb;
+use berth_proto::jobs::v1::jobs_server::Jobs;
+use tonic::Request;
+
+use crate::api::handlers::{Answer, Handlers};
+
+pub(super) mod definition;
+mod permissions;
+mod render;
+
+impl Jobs for Handlers {
+    async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Answer<pb::ListJobsResponse> {
+        self.read(request, |request, view| {
+            let page = validate::list(request, view)?;
+            let jobs = page.items.iter().map(|key| render::job(key, view)).collect();
+            Ok(pb::ListJobsResponse { jobs, next_token: page.next_token.unwrap_or_default() })
+        })
+        .await
+    }
+
+    async fn describe_job(
+        &self,
+        request: Request<pb::DescribeJobRequest>,
+    ) -> Answer<pb::DescribeJobResponse> {
+        self.read(request, |request, view| {
+            let key = validate::describe(request, view)?;
+            let runs =
+                view.schedules().history(&key).into_iter().flat_map(|history| history.runs.values().rev());
+            Ok(pb::DescribeJobResponse {
+                job: Some(render::job(&key, view)),
+                runs: runs.map(|run| render::run(run)).collect(),
+            })
+        })
+        .await
+    }
+
+    async fn put_job(&self, request: Request<pb::PutJobRequest>) -> Answer<pb::PutJobResponse> {
+        self.decide(request, validate::put, |done| {
+            let is_changed = done.outcome != Outcome::Unchanged;
+            Ok(pb::PutJobResponse { job: Some(render::job(&done.subject, &done.view)), is_changed })
+        })
+        .await
+    }
+
+    async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Answer<pb::UpdateJobResponse> {
+        self.change(request, validate::update, |key, view| {
+            Ok(pb::UpdateJobResponse { job: Some(render::job(&key, view)) })
+        })
+        .await
+    }
+
+    async fn run_job(&self, request: Request<pb::RunJobRequest>) -> Answer<pb::RunJobResponse> {
+        self.change(request, validate::run, |run, _| Ok(pb::RunJobResponse { run: Some(render::run(&run)) }))
+            .await
+    }
+
+    async fn delete_job(&self, request: Request<pb::DeleteJobRequest>) -> Answer<pb::DeleteJobResponse> {
+        self.change(request, validate::delete, |(), _| Ok(pb::DeleteJobResponse {})).await
+    }
+}

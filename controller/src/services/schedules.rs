@@ -1,0 +1,163 @@
+//! EventBridge Scheduler: the handlers.
+
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::schedules::validate::{self, group};
+use berth_model::schedules::{PRINCIPAL, group_arn};
+use berth_model::state::State;
+use berth_proto::schedules::v1 as pb;
+use berth_proto::schedules::v1::schedules_server::Schedules;
+use tonic::Request;
+
+use crate::api::authorization::trusts_service;
+use crate::api::handlers::{Answer, Handlers};
+use crate::client::Client;
+
+pub(super) mod definition;
+mod permissions;
+mod reconcile;
+
+impl Schedules for Handlers {
+    async fn create_schedule(
+        &self,
+        request: Request<pb::CreateScheduleRequest>,
+    ) -> Answer<pb::CreateScheduleResponse> {
+        self.decide(
+            request,
+            |request, view, admission| {
+                let decided = validate::create(request, view, admission)?;
+                check_target(self, request.target.as_ref(), request.group_name(), view).map(|()| decided)
+            },
+            |done| Ok(pb::CreateScheduleResponse { schedule_arn: Some(done.subject) }),
+        )
+        .await
+    }
+
+    async fn update_schedule(
+        &self,
+        request: Request<pb::UpdateScheduleRequest>,
+    ) -> Answer<pb::UpdateScheduleResponse> {
+        self.change(
+            request,
+            |request, view, admission| {
+                let accepted = validate::update(request, view, admission)?;
+                check_target(self, request.target.as_ref(), request.group_name(), view).map(|()| accepted)
+            },
+            |arn, _| Ok(pb::UpdateScheduleResponse { schedule_arn: Some(arn) }),
+        )
+        .await
+    }
+
+    async fn get_schedule(
+        &self,
+        request: Request<pb::GetScheduleRequest>,
+    ) -> Answer<pb::GetScheduleResponse> {
+        self.read(request, |request, view| validate::get(request, view)).await
+    }
+
+    async fn list_schedules(
+        &self,
+        request: Request<pb::ListSchedulesRequest>,
+    ) -> Answer<pb::ListSchedulesResponse> {
+        self.read(request, |request, view| validate::list(request, view)).await
+    }
+
+    async fn delete_schedule(
+        &self,
+        request: Request<pb::DeleteScheduleRequest>,
+    ) -> Answer<pb::DeleteScheduleResponse> {
+        self.change(request, validate::delete, |(), _| Ok(pb::DeleteScheduleResponse {})).await
+    }
+
+    async fn create_schedule_group(
+        &self,
+        request: Request<pb::CreateScheduleGroupRequest>,
+    ) -> Answer<pb::CreateScheduleGroupResponse> {
+        self.decide(request, group::create, |done| {
+            Ok(pb::CreateScheduleGroupResponse { schedule_group_arn: Some(done.subject) })
+        })
+        .await
+    }
+
+    async fn get_schedule_group(
+        &self,
+        request: Request<pb::GetScheduleGroupRequest>,
+    ) -> Answer<pb::GetScheduleGroupResponse> {
+        self.read(request, |request, view| group::get(request, view)).await
+    }
+
+    async fn list_schedule_groups(
+        &self,
+        request: Request<pb::ListScheduleGroupsRequest>,
+    ) -> Answer<pb::ListScheduleGroupsResponse> {
+        self.read(request, |request, view| group::list(request, view)).await
+    }
+
+    async fn delete_schedule_group(
+        &self,
+        request: Request<pb::DeleteScheduleGroupRequest>,
+    ) -> Answer<pb::DeleteScheduleGroupResponse> {
+        self.change(request, group::delete, |(), _| Ok(pb::DeleteScheduleGroupResponse {})).await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        self.change(request, group::tag, |(), _| Ok(pb::TagResourceResponse {})).await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        self.change(request, group::untag, |(), _| Ok(pb::UntagResourceResponse {})).await
+    }
+
+    async fn list_tags_for_resource(
+        &self,
+        request: Request<pb::ListTagsForResourceRequest>,
+    ) -> Answer<pb::ListTagsForResourceResponse> {
+        self.read(request, |request, view| group::tags(request, view)).await
+    }
+}
+
+fn check_target(
+    handlers: &Handlers,
+    target: Option<&pb::Target>,
+    group: &str,
+    view: &State,
+) -> Result<(), ApiError> {
+    target.map_or(Ok(()), |target| {
+        check_call(handlers, target).and_then(|()| check_role(handlers, target, group, view))
+    })
+}
+
+/// Rejects a universal target whose operation or input no run could send.
+fn check_call(handlers: &Handlers, target: &pb::Target) -> Result<(), ApiError> {
+    let (Some((service, operation)), Some(client)) =
+        (validate::universal(target.arn()), Client::of(handlers))
+    else {
+        return Ok(());
+    };
+    let input = serde_json::from_str(target.input()).unwrap_or_else(|_| serde_json::json!({}));
+    let mistakes = match client.schema().members(service, &operation) {
+        Some(_) => client.schema().unknown_members(service, &operation, &input),
+        None => vec![format!("Berth does not serve the operation {operation} of {service}.")],
+    };
+    if mistakes.is_empty() { Ok(()) } else { Err(ApiError::new(Exception::Validation, mistakes.join(" "))) }
+}
+
+/// Rejects a role that a run could not assume. Terraform recognises the first sentence, and retries.
+fn check_role(handlers: &Handlers, target: &pb::Target, group: &str, view: &State) -> Result<(), ApiError> {
+    let (arn, deployment) = (target.role_arn(), handlers.shared().parts.consensus.view());
+    let source_arn = group_arn(view.scope(), validate::group_name(group));
+    let reason = match deployment.role(berth_model::access::role_name(arn)) {
+        Some(role) if trusts_service(role, PRINCIPAL, &source_arn, &deployment) => return Ok(()),
+        Some(_) => format!("The trust policy of {arn} does not allow {PRINCIPAL}."),
+        None => format!("The role {arn} does not exist."),
+    };
+    let text = format!(
+        "The execution role you provide must allow AWS EventBridge Scheduler to assume the role. {reason}"
+    );
+    Err(ApiError::new(Exception::Validation, text))
+}

@@ -1,0 +1,42 @@
+//! The reconciler that fires schedules and scheduled rules.
+
+use std::time::Duration;
+
+use berth_model::change::Change;
+use berth_model::schedules::{JobKey, plan, view};
+use berth_model::state::State;
+use berth_process::reconcile::{Handle, Status};
+use berth_process::shutdown::Shutdown;
+use tokio::sync::watch;
+
+use crate::reconcile::{At, Context, Group, row};
+
+/// Timers are monotonic, so this is how soon a job notices that the wall clock has jumped.
+const RESYNC: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct Jobs(Handle<At<JobKey>>);
+
+pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
+    let keys = |state: &State| view::keys(state).into_iter().collect();
+    Box::new(Jobs(
+        row("schedule", RESYNC, keys, context, |_, state, key, now| plan::plan(state, key, now))
+            .start(shutdown),
+    ))
+}
+
+impl Group for Jobs {
+    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+        vec![self.0.status()]
+    }
+
+    fn wake(&self, state: &State, change: &Change) {
+        if let Change::Job(key) = change {
+            self.0.poke(At { region: state.region().cloned(), key: key.clone() });
+        }
+    }
+
+    fn wake_all(&self) {
+        self.0.poke_all();
+    }
+}

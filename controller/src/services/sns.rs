@@ -1,0 +1,178 @@
+//! SNS: the handlers.
+
+use berth_model::core::arn::region_of;
+use berth_model::core::id::Region;
+use berth_model::sns::validate::subscription::{self, Vault};
+use berth_model::sns::{Protocol, Secrets, Subscription, validate};
+use berth_proto::sns::v1 as pb;
+use berth_proto::sns::v1::topics_server::Topics;
+use subtle::ConstantTimeEq as _;
+use tonic::{Request, Response};
+
+use crate::api::error::IntoStatus;
+use crate::api::handlers::{Answer, Handlers, Shared};
+
+pub(super) mod definition;
+mod deliver;
+mod permissions;
+
+pub(crate) use deliver::{publish, send};
+
+impl Topics for Handlers {
+    async fn create_topic(
+        &self,
+        request: Request<pb::CreateTopicRequest>,
+    ) -> Answer<pb::CreateTopicResponse> {
+        self.decide(request, validate::create, |done| {
+            Ok(pb::CreateTopicResponse { topic_arn: Some(done.subject) })
+        })
+        .await
+    }
+
+    async fn delete_topic(
+        &self,
+        request: Request<pb::DeleteTopicRequest>,
+    ) -> Answer<pb::DeleteTopicResponse> {
+        self.decide(request, validate::delete, |_| Ok(pb::DeleteTopicResponse {})).await
+    }
+
+    async fn list_topics(&self, request: Request<pb::ListTopicsRequest>) -> Answer<pb::ListTopicsResponse> {
+        self.read(request, |request, view| validate::list(request, view)).await
+    }
+
+    async fn get_topic_attributes(
+        &self,
+        request: Request<pb::GetTopicAttributesRequest>,
+    ) -> Answer<pb::GetTopicAttributesResponse> {
+        self.read(request, |request, view| validate::attributes(request, view)).await
+    }
+
+    async fn set_topic_attributes(
+        &self,
+        request: Request<pb::SetTopicAttributesRequest>,
+    ) -> Answer<pb::SetTopicAttributesResponse> {
+        self.change(request, validate::set_attribute, |(), _| Ok(pb::SetTopicAttributesResponse {})).await
+    }
+
+    async fn tag_resource(
+        &self,
+        request: Request<pb::TagResourceRequest>,
+    ) -> Answer<pb::TagResourceResponse> {
+        self.change(request, validate::tag, |(), _| Ok(pb::TagResourceResponse {})).await
+    }
+
+    async fn untag_resource(
+        &self,
+        request: Request<pb::UntagResourceRequest>,
+    ) -> Answer<pb::UntagResourceResponse> {
+        self.change(request, validate::untag, |(), _| Ok(pb::UntagResourceResponse {})).await
+    }
+
+    async fn list_tags_for_resource(
+        &self,
+        request: Request<pb::ListTagsForResourceRequest>,
+    ) -> Answer<pb::ListTagsForResourceResponse> {
+        self.read(request, |request, view| validate::tags(request, view)).await
+    }
+
+    async fn publish(&self, request: Request<pb::PublishRequest>) -> Answer<pb::PublishResponse> {
+        self.decide(request, validate::publish, |done| {
+            Ok(pb::PublishResponse { message_id: Some(done.subject) })
+        })
+        .await
+    }
+
+    async fn subscribe(&self, request: Request<pb::SubscribeRequest>) -> Answer<pb::SubscribeResponse> {
+        check_endpoint(request.get_ref()).map_err(|text| validate::invalid(text).into_status())?;
+        self.decide(
+            request,
+            |request, view, admission| subscription::subscribe(request, &**self.shared(), view, admission),
+            |done| Ok(pb::SubscribeResponse { subscription_arn: Some(done.subject) }),
+        )
+        .await
+    }
+
+    /// Anybody may call it: the token is the proof. So the region is that of the topic.
+    async fn confirm_subscription(
+        &self,
+        request: Request<pb::ConfirmSubscriptionRequest>,
+    ) -> Answer<pb::ConfirmSubscriptionResponse> {
+        let (shared, request) = (self.shared(), request.into_inner());
+        let view = shared.linearized_view(region_of(request.topic_arn()).map(Region::new).as_ref()).await?;
+        let has_token = |open: Secrets| bool::from(open.token.as_bytes().ct_eq(request.token().as_bytes()));
+        let found = view
+            .sns()
+            .subscriptions_of(request.topic_arn())
+            .find(|it| shared.open(it).is_some_and(has_token));
+        let found =
+            found.ok_or_else(|| validate::invalid("The token is not valid for this topic.").into_status())?;
+        if let Some(command) = subscription::confirm(found) {
+            shared.parts.consensus.propose(view.addressed(command)).await.map_err(IntoStatus::into_status)?;
+        }
+        Ok(Response::new(pb::ConfirmSubscriptionResponse { subscription_arn: Some(found.arn.clone()) }))
+    }
+
+    async fn unsubscribe(&self, request: Request<pb::UnsubscribeRequest>) -> Answer<pb::UnsubscribeResponse> {
+        self.decide(request, subscription::unsubscribe, |_| Ok(pb::UnsubscribeResponse {})).await
+    }
+
+    async fn list_subscriptions(
+        &self,
+        request: Request<pb::ListSubscriptionsRequest>,
+    ) -> Answer<pb::ListSubscriptionsResponse> {
+        self.read(request, |request, view| subscription::list(request, view)).await
+    }
+
+    async fn list_subscriptions_by_topic(
+        &self,
+        request: Request<pb::ListSubscriptionsByTopicRequest>,
+    ) -> Answer<pb::ListSubscriptionsByTopicResponse> {
+        self.read(request, |request, view| subscription::list_by_topic(request, view)).await
+    }
+
+    async fn get_subscription_attributes(
+        &self,
+        request: Request<pb::GetSubscriptionAttributesRequest>,
+    ) -> Answer<pb::GetSubscriptionAttributesResponse> {
+        self.read(request, |request, view| subscription::attributes(request, &**self.shared(), view)).await
+    }
+
+    async fn set_subscription_attributes(
+        &self,
+        request: Request<pb::SetSubscriptionAttributesRequest>,
+    ) -> Answer<pb::SetSubscriptionAttributesResponse> {
+        self.change(request, subscription::set_attribute, |(), _| {
+            Ok(pb::SetSubscriptionAttributesResponse {})
+        })
+        .await
+    }
+}
+
+impl Vault for Shared {
+    fn seal(&self, arn: &str, endpoint: &str) -> Vec<u8> {
+        let entropy = &self.parts.entropy;
+        let token = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
+        self.authenticator.seal(arn, &Secrets { token, endpoint: endpoint.to_owned() }.encode(), entropy)
+    }
+
+    fn open(&self, subscription: &Subscription) -> Option<Secrets> {
+        Secrets::decode(&self.authenticator.unseal(&subscription.arn, &subscription.sealed)?)
+    }
+}
+
+/// Checks an endpoint with the parser that will read it for each delivery.
+fn check_endpoint(request: &pb::SubscribeRequest) -> Result<(), &'static str> {
+    match Protocol::named(request.protocol()) {
+        Some(Protocol::Email | Protocol::EmailJson)
+            if request.endpoint().parse::<lettre::Address>().is_err() =>
+        {
+            Err("The endpoint is not an email address.")
+        }
+        Some(Protocol::Http | Protocol::Https | Protocol::Chat)
+            if deliver::post(request.endpoint()).is_none() =>
+        {
+            Err("The endpoint is not an http or https URL.")
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,35 @@
+//! The operations of SNS and EventBridge that `berth notify` uses.
+
+use berth_proto::events::v1 as events;
+use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
+use berth_proto::sns::v1 as sns;
+use berth_proto::sns::v1::topics_client::TopicsClient;
+
+use super::{Answer, MAX_ANSWER_BYTES, Operation, Repeat, Signed, never, safe};
+use crate::json::Described;
+
+operations! { sns, TopicsClient:
+    CreateTopicRequest => CreateTopicResponse by create_topic, safe;
+    ListTopicsRequest => ListTopicsResponse by list_topics, safe;
+    PublishRequest => PublishResponse by publish, never;
+    SubscribeRequest => SubscribeResponse by subscribe, safe;
+    UnsubscribeRequest => UnsubscribeResponse by unsubscribe, safe;
+    ListSubscriptionsByTopicRequest => ListSubscriptionsByTopicResponse by list_subscriptions_by_topic, safe;
+    GetSubscriptionAttributesRequest => GetSubscriptionAttributesResponse by get_subscription_attributes, safe;
+}
+described! { "berth.sns.v1", sns:
+    CreateTopicRequest, CreateTopicResponse, ListTopicsRequest, ListTopicsResponse, PublishRequest, PublishResponse,
+    SubscribeRequest, SubscribeResponse, UnsubscribeRequest, UnsubscribeResponse, ListSubscriptionsByTopicRequest,
+    ListSubscriptionsByTopicResponse, GetSubscriptionAttributesRequest, GetSubscriptionAttributesResponse,
+}
+
+operations! { events, EventBridgeClient:
+    PutRuleRequest => PutRuleResponse by put_rule, safe;
+    DeleteRuleRequest => DeleteRuleResponse by delete_rule, safe;
+    PutTargetsRequest => PutTargetsResponse by put_targets, safe;
+    RemoveTargetsRequest => RemoveTargetsResponse by remove_targets, safe;
+}
+described! { "berth.events.v1", events:
+    PutRuleRequest, PutRuleResponse, DeleteRuleRequest, DeleteRuleResponse, PutTargetsRequest, PutTargetsResponse,
+    RemoveTargetsRequest, RemoveTargetsResponse,
+}

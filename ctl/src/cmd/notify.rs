@@ -1,0 +1,279 @@
+//! `berth notify`: problems to a chat. It maintains an ordinary EventBridge rule and SNS topic, both named [`NAME`].
+
+use std::time::Duration;
+
+use berth_proto::events::v1 as events;
+use berth_proto::sns::v1 as sns;
+use clap::Subcommand;
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::input;
+use crate::table::{Keep, Table};
+use crate::wait::POLL;
+
+const NAME: &str = "berth-notifications";
+const TARGET: &str = "topic";
+/// Longer than one attempt to deliver can take.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Send failed deployments, crash loops and lost hosts to a chat
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Webhooks get the failed deployments, crash loops, lost hosts and failed scheduled runs of all clusters in the region.
+
+Examples:
+  berth notify add https://chat.example.com/hooks/SECRET
+  berth notify add < webhook.txt
+  berth notify test")]
+pub(crate) enum Notify {
+    /// Add an incoming webhook of Slack, Mattermost or Discord
+    Add {
+        /// The webhook's URL; it is stored encrypted and never shown [default: read from standard input]
+        url: Option<String>,
+    },
+    /// List webhooks and their last errors
+    #[command(visible_alias = "ls")]
+    List,
+    /// Send a test message to all webhooks, and wait for the result
+    Test,
+    /// Remove a webhook
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// Its ID from `berth notify list`
+        id: String,
+    },
+}
+
+/// A subscriber of the topic.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Webhook {
+    id: String,
+    subscription_arn: String,
+    endpoint: String,
+    delivered: u64,
+    pending: u64,
+    last_error: Option<String>,
+    last_error_time: Option<String>,
+}
+
+// === impl Notify ===
+
+impl Notify {
+    pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        let (client, output) = (&context.connect()?.client, &context.output);
+        let topic = find_topic(client).await?;
+        let ids = |all: &[Webhook]| all.iter().map(|webhook| webhook.id.clone()).collect();
+        match self {
+            Self::Add { url } => {
+                let added = add(client, topic, input::value_of(url, None)?).await?;
+                let text = format!(
+                    "Added webhook {} ({}). Check it with `berth notify test`.",
+                    added.id, added.endpoint
+                );
+                output.document(&added, || vec![added.id.clone()], || text)?;
+            }
+            Self::List => {
+                let all = webhooks(client, topic.as_deref()).await?;
+                let when_empty = "No webhooks. Add one with `berth notify add URL`.";
+                output.document(&all, || ids(&all), || output.table(&table(&all), when_empty))?;
+            }
+            Self::Test => {
+                let all = send_test(client, topic).await?;
+                output.document(&all, || ids(&all), || output.table(&table(&all), ""))?;
+            }
+            Self::Remove { id } => {
+                let removed = remove(client, topic.as_deref(), &id).await?;
+                output.document(
+                    &removed,
+                    || vec![removed.id.clone()],
+                    || format!("Removed webhook {}.", removed.id),
+                )?;
+            }
+        }
+        Ok(Exit::Success)
+    }
+}
+
+/// Each step can be repeated, so an interrupted command is completed by running it again.
+async fn add(client: &Client, topic: Option<String>, url: String) -> Result<Webhook, Failure> {
+    if !url.starts_with("http://") && !url.starts_with("https://") {
+        return Err(Failure::usage("the webhook must be an http or https URL"));
+    }
+    let topic_arn = match topic {
+        Some(arn) => Some(arn),
+        None => {
+            let policy = json!({"Version": "2012-10-17", "Statement": [{
+                "Effect": "Allow",
+                "Principal": {"Service": ["events.amazonaws.com", "cloudwatch.amazonaws.com"]},
+                "Action": "sns:Publish",
+                "Resource": "*",
+            }]});
+            let attributes = [("Policy".to_owned(), policy.to_string())].into();
+            client
+                .call(sns::CreateTopicRequest { name: text(NAME), attributes, tags: Vec::new() })
+                .await?
+                .topic_arn
+        }
+    };
+    let subscribe = sns::SubscribeRequest {
+        topic_arn: topic_arn.clone(),
+        protocol: text("chat"),
+        endpoint: Some(url),
+        ..sns::SubscribeRequest::default()
+    };
+    let subscription = client.call(subscribe).await?;
+    put_rule(client, topic_arn).await?;
+    webhook(client, subscription.subscription_arn()).await
+}
+
+async fn put_rule(client: &Client, topic_arn: Option<String>) -> Result<(), Failure> {
+    let pattern = json!({
+        "source": ["aws.ecs", "berth"],
+        "detail-type": [
+            "ECS Deployment State Change",
+            "ECS Service Action",
+            "ECS Container Instance State Change",
+            "Scheduled Run Failed",
+        ],
+        "detail": {"eventName": ["SERVICE_DEPLOYMENT_FAILED", "SERVICE_TASK_START_IMPAIRED", "LOST", "RUN_FAILED"]},
+    });
+    let rule = events::PutRuleRequest {
+        name: text(NAME),
+        event_pattern: Some(pattern.to_string()),
+        description: text("Managed by `berth notify`."),
+        ..events::PutRuleRequest::default()
+    };
+    client.call(rule).await?;
+    let targets = vec![events::Target { id: text(TARGET), arn: topic_arn, ..events::Target::default() }];
+    let response =
+        client.call(events::PutTargetsRequest { rule: text(NAME), event_bus_name: None, targets }).await?;
+    response.failed_entries.first().map_or(Ok(()), |failed| Err(Failure::refused(failed.error_message())))
+}
+
+/// The rule goes with the last subscriber. The topic stays, because alarms may name it.
+async fn remove(client: &Client, topic: Option<&str>, id: &str) -> Result<Webhook, Failure> {
+    let all = webhooks(client, topic).await?;
+    let found = all.iter().find(|webhook| webhook.id == id || webhook.subscription_arn == id);
+    let found = found.ok_or_else(|| {
+        Failure::refused("no webhook has this ID").hint("`berth notify list` shows the IDs")
+    })?;
+    if all.len() == 1 {
+        let ids = vec![TARGET.to_owned()];
+        match client.call(events::RemoveTargetsRequest { rule: text(NAME), event_bus_name: None, ids }).await
+        {
+            Err(failure) if failure.is("ResourceNotFoundException") => {}
+            removed => {
+                removed?;
+                client.call(events::DeleteRuleRequest { name: text(NAME), event_bus_name: None }).await?;
+            }
+        }
+    }
+    client.call(sns::UnsubscribeRequest { subscription_arn: text(&found.subscription_arn) }).await?;
+    Ok(found.clone())
+}
+
+/// The webhooks once each has accepted a message.
+async fn send_test(client: &Client, topic_arn: Option<String>) -> Result<Vec<Webhook>, Failure> {
+    let before = webhooks(client, topic_arn.as_deref()).await?;
+    if before.is_empty() {
+        return Err(Failure::refused("there are no webhooks").hint("add one with `berth notify add URL`"));
+    }
+    let message = text("This is a test message from Berth.");
+    client.call(sns::PublishRequest { topic_arn, message, ..sns::PublishRequest::default() }).await?;
+    let (deadline, mut after) = (Instant::now() + TEST_TIMEOUT, Vec::new());
+    for old in before {
+        let mut new = webhook(client, &old.subscription_arn).await?;
+        while (new.delivered, &new.last_error_time) == (old.delivered, &old.last_error_time) {
+            if Instant::now() >= deadline {
+                return Err(Failure::timed_out(format!(
+                    "webhook {} has no result after {TEST_TIMEOUT:?}",
+                    old.id
+                )));
+            }
+            tokio::time::sleep(POLL).await;
+            new = webhook(client, &old.subscription_arn).await?;
+        }
+        after.push(new);
+    }
+    let errors: Vec<_> = after
+        .iter()
+        .filter_map(|it| Some(format!("webhook {}: {}", it.id, it.last_error.as_ref()?)))
+        .collect();
+    if errors.is_empty() { Ok(after) } else { Err(Failure::wait_failed(errors.join("; "))) }
+}
+
+async fn find_topic(client: &Client) -> Result<Option<String>, Failure> {
+    let mut next_token = None;
+    loop {
+        let page = client.call(sns::ListTopicsRequest { next_token }).await?;
+        let mut arns = page.topics.into_iter().filter_map(|topic| topic.topic_arn);
+        let found = arns.find(|arn| arn.rsplit(':').next() == Some(NAME));
+        if found.is_some() || page.next_token.is_none() {
+            return Ok(found);
+        }
+        next_token = page.next_token;
+    }
+}
+
+/// The confirmed subscribers. A topic has no more than one page holds.
+async fn webhooks(client: &Client, topic: Option<&str>) -> Result<Vec<Webhook>, Failure> {
+    let Some(topic) = topic else { return Ok(Vec::new()) };
+    let page = client
+        .call(sns::ListSubscriptionsByTopicRequest { topic_arn: text(topic), next_token: None })
+        .await?;
+    let mut all = Vec::new();
+    for arn in page
+        .subscriptions
+        .iter()
+        .map(sns::Subscription::subscription_arn)
+        .filter(|arn| arn.starts_with("arn:"))
+    {
+        all.push(webhook(client, arn).await?);
+    }
+    Ok(all)
+}
+
+async fn webhook(client: &Client, arn: &str) -> Result<Webhook, Failure> {
+    let mut attributes =
+        client.call(sns::GetSubscriptionAttributesRequest { subscription_arn: text(arn) }).await?.attributes;
+    let mut take = |name: &str| attributes.remove(name);
+    Ok(Webhook {
+        id: arn.rsplit(':').next().unwrap_or_default().chars().take(8).collect(),
+        subscription_arn: arn.to_owned(),
+        endpoint: take("Endpoint").unwrap_or_default(),
+        delivered: take("BerthDelivered").and_then(|count| count.parse().ok()).unwrap_or(0),
+        pending: take("BerthPending").and_then(|count| count.parse().ok()).unwrap_or(0),
+        last_error: take("BerthLastError"),
+        last_error_time: take("BerthLastErrorTime"),
+    })
+}
+
+fn table(webhooks: &[Webhook]) -> Table {
+    let mut table = Table::new(&[
+        ("ID", Keep::Always),
+        ("WEBHOOK", Keep::Always),
+        ("DELIVERED", Keep::IfRoom(1)),
+        ("PENDING", Keep::IfRoom(2)),
+        ("LAST ERROR", Keep::Always),
+    ]);
+    for webhook in webhooks {
+        table.row([
+            webhook.id.as_str().into(),
+            webhook.endpoint.as_str().into(),
+            webhook.delivered.to_string().into(),
+            webhook.pending.to_string().into(),
+            webhook.last_error.clone().unwrap_or_default().into(),
+        ]);
+    }
+    table
+}
+
+fn text(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}

@@ -1,0 +1,92 @@
+//! Alarm actions that name an SNS topic.
+
+use serde_json::{Value, json};
+
+use crate::cloudwatch::{Alarm, Command as Change, Deed, Figures, Subject, Watch};
+use crate::command::Command;
+use crate::core::id::Ids;
+use crate::core::time::Timestamp;
+use crate::sns::limits::SUBJECT_LENGTH;
+use crate::sns::message::Message;
+use crate::sns::view::{ALARMS, check_service, fan_out, topic};
+use crate::state::State;
+
+/// Whether an action is the ARN of a topic.
+pub(super) fn is_topic(action: &str) -> bool {
+    action.starts_with("arn:") && action.split(':').nth(2) == Some("sns")
+}
+
+/// Publishes the alarm's state unless that is done. The message and its record are one log entry.
+pub(super) fn notify(
+    alarm: &Alarm,
+    action: &String,
+    view: &State,
+    now: Timestamp,
+    ids: &mut Ids,
+) -> Option<Command> {
+    let since = alarm.standing.since.filter(|_| !alarm.standing.done.contains(action))?;
+    let allowed =
+        topic(action, view).and_then(|topic| check_service(topic, ALARMS, &alarm.arn(view.scope()), view));
+    let send =
+        allowed.is_ok().then(|| fan_out(action, &message(alarm, since, view, now, ids), view)).flatten();
+    let deed = Deed {
+        alarm: alarm.name.clone(),
+        since,
+        action: action.clone(),
+        failure: allowed.err().unwrap_or_default(),
+    };
+    let note = Command::Cloudwatch(Box::new(Change::NoteAction(deed)));
+    Some(match send {
+        Some(send) => Command::Together(vec![send, note]),
+        None => note,
+    })
+}
+
+/// Source: CloudWatch user guide, "Amazon SNS notification schema".
+fn message(alarm: &Alarm, since: Timestamp, view: &State, now: Timestamp, ids: &mut Ids) -> Message {
+    let (scope, spec, state) = (view.scope(), &alarm.spec, alarm.standing.state.as_str());
+    let previous =
+        view.cloudwatch().history().filter(|item| item.alarm == alarm.name).find_map(|item| item.from);
+    let time = chrono::DateTime::from_timestamp_millis(since.unix_ms()).unwrap_or_default();
+    let mut text = json!({
+        "AlarmName": alarm.name,
+        "AlarmDescription": spec.alarm_description,
+        "AWSAccountId": scope.account,
+        "NewStateValue": state,
+        "NewStateReason": alarm.standing.reason,
+        "StateChangeTime": time.format("%Y-%m-%dT%H:%M:%S%.3f+0000").to_string(),
+        "Region": scope.region,
+        "AlarmArn": alarm.arn(scope),
+        "OldStateValue": previous.unwrap_or_default().as_str(),
+        "OKActions": spec.ok_actions,
+        "AlarmActions": spec.alarm_actions,
+        "InsufficientDataActions": spec.insufficient_data_actions,
+    });
+    match &alarm.subject {
+        Subject::Figures(watch) => text["Trigger"] = trigger(alarm, watch),
+        Subject::Alarms(rule) => text["AlarmRule"] = json!(rule),
+    }
+    let subject =
+        format!("{state}: \"{}\" in {}", alarm.name, scope.region).chars().take(SUBJECT_LENGTH).collect();
+    Message { subject, ..Message::new(ids.number(), text.to_string(), now) }
+}
+
+fn trigger(alarm: &Alarm, watch: &Watch) -> Value {
+    let spec = &alarm.spec;
+    let mut trigger = json!({
+        "Period": watch.period.as_secs(),
+        "EvaluationPeriods": watch.need.of,
+        "ComparisonOperator": spec.comparison_operator,
+        "Threshold": watch.threshold,
+        "TreatMissingData": spec.treat_missing_data,
+    });
+    if let Figures::Metric { .. } = watch.of {
+        trigger["MetricName"] = json!(spec.metric_name);
+        trigger["Namespace"] = json!(spec.namespace);
+        trigger["Statistic"] =
+            json!(spec.extended_statistic.clone().unwrap_or_else(|| spec.statistic().to_uppercase()));
+        trigger["Dimensions"] =
+            spec.dimensions.iter().map(|it| json!({"name": it.name, "value": it.value})).collect();
+    }
+    trigger
+}

@@ -1,0 +1,39 @@
+//! The error codes of SNS.
+
+use serde::{Deserialize, Serialize};
+
+use super::Exception;
+
+/// The variants are named as AWS names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "AWS documents them")]
+pub enum SnsError {
+    InvalidParameter,
+    NotFound,
+    ResourceNotFound,
+    TopicLimitExceeded,
+    SubscriptionLimitExceeded,
+    TagLimitExceeded,
+}
+
+// === impl SnsError ===
+
+impl SnsError {
+    /// The name on the wire.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::InvalidParameter => "InvalidParameter",
+            Self::NotFound => "NotFound",
+            Self::ResourceNotFound => "ResourceNotFound",
+            Self::TopicLimitExceeded => "TopicLimitExceeded",
+            Self::SubscriptionLimitExceeded => "SubscriptionLimitExceeded",
+            Self::TagLimitExceeded => "TagLimitExceeded",
+        }
+    }
+}
+
+impl From<SnsError> for Exception {
+    fn from(error: SnsError) -> Self {
+        Self::Sns(error)
+    }
+}

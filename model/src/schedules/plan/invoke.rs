@@ -1,0 +1,84 @@
+//! The deliveries that start an attempt of a run.
+
+use std::sync::Arc;
+
+use crate::core::arn::{fnv128, uuid};
+use crate::core::time::Timestamp;
+use crate::events::event::Event;
+use crate::events::input::Input;
+use crate::events::outbox::{Delivery, Origin};
+use crate::events::target::{Destination, Target};
+use crate::schedules::Schedule;
+use crate::schedules::run::{Run, Status};
+use crate::schedules::view::{Job, Source};
+use crate::state::State;
+
+/// Begins the next attempt. Its tokens follow from the run, so ECS recognises a RunTask that a new leader repeats.
+pub(super) fn start(job: &Job<'_>, run: &mut Run, view: &State, now: Timestamp) -> Vec<(Origin, Delivery)> {
+    if job.targets.is_empty() {
+        run.end(Status::Failed, "The rule has no targets.", now);
+        return Vec::new();
+    }
+    run.attempts += 1;
+    (run.status, run.reason, run.tasks, run.exit_code) = (Status::Starting, String::new(), Vec::new(), None);
+    let id = fnv128(format!("{} {} {} {}", run.scheduled_at, run.id, run.attempts, job.arn).as_bytes());
+    let event = Event {
+        id,
+        source: "aws.events",
+        detail_type: "Scheduled Event",
+        time: run.scheduled_at,
+        resources: std::slice::from_ref(&job.arn),
+        detail: "{}",
+    };
+    let deliveries = job.targets.iter().enumerate().map(|(index, (origin, target))| {
+        let (target, text) = match job.source {
+            Source::Rule(_) => (Arc::clone(target), event.to_json(view.scope())),
+            Source::Schedule(schedule) => of_schedule(schedule, event, run, view),
+        };
+        let delivery = Delivery::new(format!("{id:032x}-{index}"), target, text.into(), now);
+        (origin.clone(), delivery)
+    });
+    let deliveries: Vec<_> = deliveries.collect();
+    run.pending = deliveries.iter().map(|(_, delivery)| delivery.token.clone()).collect();
+    deliveries
+}
+
+/// Fails a run whose delivery has left the outbox without a result, as it does when its job is deleted.
+pub(super) fn note_dropped(run: &mut Run, job: Option<&Job<'_>>, view: &State) {
+    let origins = || job.into_iter().flat_map(|job| &job.targets).map(|(origin, _)| origin);
+    let before = run.pending.len();
+    run.pending.retain(|token| origins().any(|origin| view.events.outbox.contains(origin, token)));
+    if run.pending.len() < before && run.verdict.is_none() {
+        run.verdict = Some((Status::Failed, "The target was removed before it was invoked.".to_owned()));
+    }
+}
+
+/// The target and the text of a schedule's delivery. Source: EventBridge Scheduler user guide, "Adding context attributes".
+fn of_schedule(schedule: &Schedule, event: Event<'_>, run: &Run, view: &State) -> (Arc<Target>, String) {
+    let event = Event { source: "aws.scheduler", ..event };
+    let spec = schedule.spec.target.as_ref();
+    let time = prost_types::Timestamp { nanos: 0, ..run.scheduled_at.to_message() };
+    let input = spec.map(|spec| spec.input()).filter(|input| !input.is_empty()).map(|input| {
+        input
+            .replace("<aws.scheduler.schedule-arn>", &event.resources.concat())
+            .replace("<aws.scheduler.scheduled-time>", &time.to_string())
+            .replace("<aws.scheduler.execution-id>", &uuid(event.id))
+            .replace("<aws.scheduler.attempt-number>", &run.attempts.to_string())
+    });
+    let mut target = Arc::clone(&schedule.target);
+    let text = match (&target.destination, spec.and_then(|spec| spec.event_bridge_parameters.as_ref()), input)
+    {
+        (Destination::Bus(_), Some(bus), input) => {
+            let detail = input.as_deref().unwrap_or("{}");
+            Event { source: bus.source(), detail_type: bus.detail_type(), detail, ..event }
+                .to_json(view.scope())
+        }
+        (Destination::Task { .. }, _, Some(input)) => {
+            Arc::make_mut(&mut target).input = Input::Constant(input);
+            event.to_json(view.scope())
+        }
+        (Destination::Call { .. }, _, None) => "{}".to_owned(),
+        (_, _, input) => input.unwrap_or_else(|| event.to_json(view.scope())),
+    };
+    (target, text)
+}

@@ -1,0 +1,134 @@
+//! The operations of EventBridge Scheduler on groups and their tags.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_proto::schedules::v1 as pb;
+
+use super::{check_name, command, invalid};
+use crate::core::error::{ApiError, Exception};
+use crate::core::page::{self, DEFAULT_RESULTS};
+use crate::core::tag::{self, TAGS_PER_RESOURCE};
+use crate::schedules::limits::GROUPS;
+use crate::schedules::{Command as Change, DEFAULT_GROUP, Group, group_arn};
+use crate::state::State;
+use crate::validate::{Accepted, Admission, Decided};
+
+/// CreateScheduleGroup. Returns the ARN.
+pub fn create(
+    request: &pb::CreateScheduleGroupRequest,
+    view: &State,
+    admission: &mut Admission,
+) -> Decided<String> {
+    let (name, client_token) = (request.name(), request.client_token());
+    check_name(name)?;
+    let arn = group_arn(view.scope(), name);
+    match view.schedules.group(name) {
+        Some(known) if !client_token.is_empty() && known.client_token == client_token => Ok((arn, None)),
+        Some(_) => Err(ApiError::new(Exception::Conflict, format!("Schedule group {name} already exists."))),
+        None if view.schedules.groups.len() >= GROUPS => Err(ApiError::new(
+            Exception::LimitExceeded,
+            format!("A region can have at most {GROUPS} schedule groups."),
+        )),
+        None => {
+            let group = Group {
+                name: name.to_owned(),
+                tags: pairs(&request.tags)?,
+                created_at: admission.now,
+                client_token: client_token.to_owned(),
+                generation: 1,
+            };
+            Ok((arn, Some(command(Change::PutGroup(group)))))
+        }
+    }
+}
+
+/// GetScheduleGroup.
+pub fn get(
+    request: &pb::GetScheduleGroupRequest,
+    view: &State,
+) -> Result<pb::GetScheduleGroupResponse, ApiError> {
+    let pb::ScheduleGroupSummary { arn, name, state, creation_date, last_modification_date } =
+        summary(&find(request.name(), view)?, view);
+    Ok(pb::GetScheduleGroupResponse { arn, name, state, creation_date, last_modification_date })
+}
+
+/// ListScheduleGroups.
+pub fn list(
+    request: &pb::ListScheduleGroupsRequest,
+    view: &State,
+) -> Result<pb::ListScheduleGroupsResponse, ApiError> {
+    let bounds = page::parse(request.next_token.as_deref(), request.max_results, DEFAULT_RESULTS)?;
+    let names: BTreeSet<&str> =
+        view.schedules.groups.keys().map(String::as_str).chain([DEFAULT_GROUP]).collect();
+    let names = names.into_iter().filter(|name| name.starts_with(request.name_prefix()));
+    let page = bounds.cut(names, page::Order::Ascending, |name| (*name).to_owned());
+    let groups = page.items.into_iter().filter_map(|name| view.schedules.group(name));
+    let schedule_groups = groups.map(|group| summary(&group, view)).collect();
+    Ok(pb::ListScheduleGroupsResponse { next_token: page.next_token, schedule_groups })
+}
+
+/// DeleteScheduleGroup, with its schedules.
+pub fn delete(request: &pb::DeleteScheduleGroupRequest, view: &State, _: &mut Admission) -> Accepted<()> {
+    if request.name() == DEFAULT_GROUP {
+        return Err(invalid("The default schedule group cannot be deleted."));
+    }
+    Ok(((), command(Change::DeleteGroup(find(request.name(), view)?.name))))
+}
+
+/// TagResource.
+pub fn tag(request: &pb::TagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
+    retag(at(request.resource_arn(), view)?, pairs(&request.tags)?, &[])
+}
+
+/// UntagResource.
+pub fn untag(request: &pb::UntagResourceRequest, view: &State, _: &mut Admission) -> Accepted<()> {
+    retag(at(request.resource_arn(), view)?, BTreeMap::new(), &request.tag_keys)
+}
+
+/// ListTagsForResource.
+pub fn tags(
+    request: &pb::ListTagsForResourceRequest,
+    view: &State,
+) -> Result<pb::ListTagsForResourceResponse, ApiError> {
+    let tags = at(request.resource_arn(), view)?.tags.into_iter();
+    Ok(pb::ListTagsForResourceResponse {
+        tags: tags.map(|(key, value)| pb::Tag { key: Some(key), value: Some(value) }).collect(),
+    })
+}
+
+/// The group with this ARN.
+pub fn at(arn: &str, view: &State) -> Result<Group, ApiError> {
+    let name = arn.strip_prefix(&group_arn(view.scope(), ""));
+    find(
+        name.ok_or_else(|| {
+            invalid("ResourceArn must be a schedule group of this region. Schedules have no tags.")
+        })?,
+        view,
+    )
+}
+
+pub(super) fn find(name: &str, view: &State) -> Result<Group, ApiError> {
+    let missing =
+        || ApiError::new(Exception::ResourceNotFound, format!("Schedule group {name} does not exist."));
+    view.schedules.group(name).ok_or_else(missing)
+}
+
+fn retag(group: Group, put: BTreeMap<String, String>, remove: &[String]) -> Accepted<()> {
+    let too_many = |_| invalid(format!("A schedule group can have at most {TAGS_PER_RESOURCE} tags."));
+    let tags = tag::update(&group.tags, put, remove, too_many)?;
+    Ok(((), command(Change::PutGroup(Group { tags, generation: group.generation + 1, ..group }))))
+}
+
+fn pairs(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    tag::of_pairs(tags.iter().map(|tag| (tag.key(), tag.value())))
+}
+
+fn summary(group: &Group, view: &State) -> pb::ScheduleGroupSummary {
+    pb::ScheduleGroupSummary {
+        arn: Some(group_arn(view.scope(), &group.name)),
+        name: Some(group.name.clone()),
+        state: Some("ACTIVE".to_owned()),
+        creation_date: Some(group.created_at.to_message()),
+        last_modification_date: Some(group.created_at.to_message()),
+    }
+}

@@ -1,0 +1,80 @@
+//! Who may publish to a topic, and who receives a message.
+
+use serde_json::Value;
+
+use super::message::Message;
+use super::{Command as Change, Subscription, Tables, Topic};
+use crate::command::Command;
+use crate::events::pattern::{Fields, Pattern};
+use crate::iam::policy::{self, Attached, Caller, Context, Policies, Request};
+use crate::state::State;
+
+/// The service principal of alarms.
+pub const ALARMS: &str = "cloudwatch.amazonaws.com";
+
+/// The topic with this ARN, or why there is none.
+pub fn topic<'a>(arn: &str, view: &'a State) -> Result<&'a Topic, String> {
+    view.sns.topic(arn, view.scope()).ok_or_else(|| format!("The topic {arn} does not exist in this region."))
+}
+
+/// Checks that the policy of a topic lets a service publish on behalf of `source_arn`.
+///
+/// As on AWS, the default policy admits alarms, which send `aws:SourceOwner`, and not rules.
+pub fn check_service(topic: &Topic, service: &str, source_arn: &str, view: &State) -> Result<(), String> {
+    let (arn, account) = (super::topic_arn(view.scope(), &topic.name), view.scope().account.as_str());
+    let mut context = Context::default();
+    context.set("aws:SourceArn", source_arn);
+    context.set("aws:SourceAccount", account);
+    context.set("aws:SecureTransport", "true");
+    context.set("aws:PrincipalIsAWSService", "true");
+    context.set("aws:PrincipalServiceName", service);
+    if service == ALARMS {
+        context.set("aws:SourceOwner", account);
+    }
+    let request = Request {
+        caller: Caller::Service(service),
+        action: "sns:Publish",
+        resource: &arn,
+        context: &context,
+    };
+    let policies =
+        Policies { resource: Some(Attached { name: &arn, document: &topic.policy }), ..Policies::default() };
+    if policy::evaluate(&request, &policies).is_allowed() {
+        return Ok(());
+    }
+    Err(format!("The policy of the topic {} does not allow sns:Publish for {service}.", topic.name))
+}
+
+/// The command that sends a message to those subscribers of a topic who want it, if there are any.
+pub fn fan_out(topic_arn: &str, message: &Message, view: &State) -> Option<Command> {
+    let body = std::cell::LazyCell::new(|| serde_json::from_str::<Value>(&message.text).unwrap_or_default());
+    let attributes = message.attribute_values();
+    let is_wanted = |subscription: &&Subscription| match subscription.attribute("FilterPolicy") {
+        "" => true,
+        filter => {
+            let is_of_body = subscription.attribute("FilterPolicyScope") == "MessageBody";
+            let fields = Fields::of(if is_of_body { &body } else { &attributes });
+            Pattern::parse(filter).is_ok_and(|pattern| pattern.matches(&fields) == Some(true))
+        }
+    };
+    let confirmed = view.sns.subscriptions_of(topic_arn).filter(|subscription| subscription.is_confirmed);
+    let subscriptions: Vec<String> = confirmed.filter(is_wanted).map(|it| it.arn.clone()).collect();
+    (!subscriptions.is_empty()).then(|| send(message, subscriptions))
+}
+
+pub(super) fn send(message: &Message, subscriptions: Vec<String>) -> Command {
+    Command::Sns(Box::new(Change::Send {
+        id: message.id.clone(),
+        payload: message.encode().into(),
+        subscriptions,
+    }))
+}
+
+// === impl State ===
+
+impl State {
+    /// Topics and subscriptions.
+    pub fn sns(&self) -> &Tables {
+        &self.sns
+    }
+}
