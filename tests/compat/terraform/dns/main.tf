@@ -75,7 +75,7 @@ resource "aws_route53_record" "weighted" {
 }
 
 resource "aws_route53_record" "apex" {
-  zone_id = data.aws_route53_zone.public.zone_id
+  zone_id = aws_route53_zone.public.zone_id
   name    = "shop.test"
   type    = "A"
   alias {
@@ -140,4 +140,8 @@ resource "aws_lb_listener" "https" {
       status_code  = "200"
     }
   }
+}
+
+output "name_servers" {
+  value = data.aws_route53_zone.public.name_servers
 }
