@@ -18,6 +18,7 @@ use crate::core::wire::Wire;
 pub(crate) mod apply;
 pub mod budget;
 mod composite;
+pub mod dashboard;
 pub mod evaluate;
 pub mod histogram;
 pub mod limits;
@@ -34,6 +35,7 @@ pub mod suppress;
 pub mod validate;
 mod view;
 
+use dashboard::Dashboard;
 use evaluate::{AlarmState, Comparison, Missing, Need};
 use metric::{Metric, Statistic};
 use mute::MuteRule;
@@ -51,6 +53,9 @@ pub struct Tables {
     /// What became of alarms, the newest last.
     #[serde(default)]
     pub(crate) history: Vector<Arc<HistoryItem>>,
+    /// By name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) dashboards: OrdMap<String, Arc<Dashboard>>,
 }
 
 /// An alarm, and how it is.
@@ -175,6 +180,10 @@ pub enum Command {
     PutMute(Box<MuteRule>),
     /// Takes such a rule out.
     DeleteMute(String),
+    /// Creates a dashboard, or replaces it by its next generation.
+    PutDashboard(Box<Dashboard>),
+    /// Deletes dashboards.
+    DeleteDashboards(Vec<String>),
 }
 
 /// An action of an alarm that was carried out, or will not be.
@@ -216,7 +225,10 @@ pub struct Transition {
 impl Tables {
     /// Whether there is nothing that anybody could ask for.
     pub fn is_empty(&self) -> bool {
-        self.alarms.is_empty() && self.mutes.is_empty() && self.history.is_empty()
+        self.alarms.is_empty()
+            && self.mutes.is_empty()
+            && self.history.is_empty()
+            && self.dashboards.is_empty()
     }
 
     /// Every alarm, by name.
@@ -247,6 +259,8 @@ impl Command {
     /// From which level on it may be in the log.
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutDashboard(_) | Self::DeleteDashboards(_) => 16,
+            Self::PutAlarm(alarm) if alarm.has_short_queries() => 16,
             Self::PutAlarm(alarm) if alarm.suppressor.is_some() || alarm.has_percentile() => 9,
             Self::PutAlarm(_)
             | Self::DeleteAlarms(_)
@@ -269,6 +283,16 @@ impl Alarm {
     /// Whether it looks at other alarms.
     pub fn is_composite(&self) -> bool {
         matches!(self.subject, Subject::Alarms(_))
+    }
+
+    /// Whether a query has a period below a minute, which an older leader would not evaluate.
+    fn has_short_queries(&self) -> bool {
+        let periods = self
+            .spec
+            .metrics
+            .iter()
+            .flat_map(|query| [query.period, query.metric_stat.as_ref().and_then(|it| it.period)]);
+        periods.flatten().any(|seconds| seconds < 60)
     }
 
     fn has_percentile(&self) -> bool {

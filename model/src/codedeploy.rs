@@ -16,7 +16,7 @@ use crate::core::wire::Wire;
 pub(crate) mod apply;
 pub mod limits;
 pub mod validate;
-mod view;
+pub mod view;
 
 /// Everything of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub struct Tables {
     /// Oldest first; bounded by [`limits::CODE_DEPLOYMENTS`].
     #[serde(default)]
     pub(crate) deployments: Vector<Arc<Deployment>>,
+    /// Deployment configurations that users created, by name.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) configs: OrdMap<String, Wire<pb::DeploymentConfigInfo>>,
 }
 
 /// What deployment groups belong to.
@@ -79,6 +82,17 @@ pub enum Command {
     DeleteApplication(String),
     /// Notes a deployment, in one entry with the service deployment that carries it out.
     Deploy(Box<Deployment>),
+    /// Creates a deployment configuration.
+    CreateConfig(Wire<pb::DeploymentConfigInfo>),
+    /// Deletes a deployment configuration that no group uses.
+    DeleteConfig(String),
+    /// Changes the name of an application in its deployments, in one entry with the application itself.
+    RenameDeployments {
+        /// The old name.
+        from: String,
+        /// The new name.
+        to: String,
+    },
 }
 
 // === impl Tables ===
@@ -86,7 +100,7 @@ pub enum Command {
 impl Tables {
     /// Whether there is nothing that anybody could ask for.
     pub fn is_empty(&self) -> bool {
-        self.applications.is_empty() && self.deployments.is_empty()
+        self.applications.is_empty() && self.deployments.is_empty() && self.configs.is_empty()
     }
 
     /// Every application, by name.
@@ -99,8 +113,26 @@ impl Tables {
         self.applications.get(name).map(AsRef::as_ref)
     }
 
+    /// A deployment group that uses this configuration.
+    pub(crate) fn user_of(&self, config: &str) -> Option<&Group> {
+        let mut groups = self.applications().flat_map(|application| application.groups.values());
+        groups.find(|group| group.spec.deployment_config_name() == config)
+    }
+
     /// Every deployment that is remembered, the newest first.
     pub fn deployments(&self) -> impl Iterator<Item = &Deployment> {
         self.deployments.iter().rev().map(AsRef::as_ref)
+    }
+}
+
+// === impl Command ===
+
+impl Command {
+    /// See [`crate::level`].
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Self::PutApplication(_) | Self::DeleteApplication(_) | Self::Deploy(_) => 9,
+            Self::CreateConfig(_) | Self::DeleteConfig(_) | Self::RenameDeployments { .. } => 16,
+        }
     }
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use self::address::Holder;
 use self::attribute::{ACCESS_LOGS, Attributes, Kind};
+use self::classic::Classic;
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, TaskId};
@@ -23,12 +24,16 @@ use crate::core::wire::Wire;
 pub mod address;
 pub(crate) mod apply;
 pub mod attribute;
+pub mod classic;
 pub mod compatibility;
 pub mod limits;
 pub mod plan;
 pub mod tls_policy;
 pub mod validate;
 pub mod view;
+
+/// The hosted zone id of every load balancer, which Route 53 aliases name beside its DNS name.
+pub const HOSTED_ZONE: &str = "ZBERTH00000000";
 
 /// Everything of a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -65,6 +70,9 @@ pub struct LoadBalancer {
     /// Its own address. Without one it listens at those of all hosts with a proxy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
+    /// Set for a Classic Load Balancer, whose listeners, attributes and target groups are derived from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub classic: Option<Classic>,
 }
 
 /// A port of a load balancer.
@@ -250,6 +258,17 @@ impl Tables {
 // === impl LoadBalancer ===
 
 impl LoadBalancer {
+    /// Whether both listen on some address, so that they cannot have the same port.
+    pub(crate) fn shares_addresses(&self, other: &Self) -> bool {
+        let (ours, theirs) = (&self.spec.host_addresses, &other.spec.host_addresses);
+        let overlaps = ours.is_empty() || theirs.is_empty() || ours.iter().any(|one| theirs.contains(one));
+        overlaps && self.address == other.address
+    }
+
+    pub(crate) fn has_port(&self, port: u16) -> bool {
+        self.listeners.iter().any(|listener| listener.port == port)
+    }
+
     /// Whether it passes on connections, and not requests.
     pub fn is_network(&self) -> bool {
         self.spec.r#type() == "network"
@@ -257,7 +276,11 @@ impl LoadBalancer {
 
     /// What ARNs have for its type.
     fn family(&self) -> &'static str {
-        if self.is_network() { "net" } else { "app" }
+        match self.spec.r#type() {
+            "network" => "net",
+            classic::TYPE => classic::TYPE,
+            _ => "app",
+        }
     }
 
     /// Which attributes it has.
@@ -309,6 +332,14 @@ impl LoadBalancer {
         let actions = self.listeners.iter().flat_map(Listener::actions).flatten();
         let checks = actions.filter_map(|action| action.jwt_validation_config.as_ref());
         checks.map(pb::JwtValidationConfig::jwks_endpoint)
+    }
+
+    /// Whether it has fields that controllers below feature level 16 would drop.
+    fn has_fields_of_level_16(&self) -> bool {
+        self.classic.is_some()
+            || self.spec.enforce_security_group_inbound_rules_on_private_link_traffic.is_some()
+            || self.spec.availability_zones.iter().any(|zone| !zone.load_balancer_addresses.is_empty())
+            || self.listeners.iter().any(|listener| !listener.spec.alpn_policy.is_empty())
     }
 
     /// Whether it has something that the first release with load balancers did not know.
@@ -410,6 +441,7 @@ impl Command {
     /// See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
             Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
             Self::PutBalancer(balancer) if balancer.key_sets().next().is_some() => 6,
             Self::HoldAddresses(_) => 5,

@@ -4,16 +4,21 @@
 //! the id of their group, so that a group which is made again under the name of another begins empty.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use berth_proto::logs::v1 as pb;
 use berth_proto::peer::v1 as peer;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::id::Generation;
 use crate::core::time::Timestamp;
+use crate::core::wire::Wire;
 
 pub(crate) mod apply;
 pub mod limits;
+pub mod metric_filter;
 pub mod pattern;
 pub mod validate;
 mod view;
@@ -24,8 +29,33 @@ pub const RETENTION_DAYS: [u32; 22] =
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A log group.
+/// The resource policies of a region, by name, or by the ARN of their log group. They are stored and have no effect.
+pub type Policies = OrdMap<String, Arc<ResourcePolicy>>;
+
+/// A resource policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourcePolicy {
+    /// The policy as it was given.
+    pub document: String,
+    /// When it was last put.
+    pub updated_at: Timestamp,
+    /// Counts its changes, from 1. It is the revision id of a log group's policy.
+    pub generation: Generation,
+}
+
+/// A change of the resource policies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetPolicy {
+    /// See [`Policies`].
+    pub key: String,
+    /// The generation that it replaces; 0 for a new one.
+    pub seen: Generation,
+    /// `None` deletes it.
+    pub policy: Option<ResourcePolicy>,
+}
+
+/// A log group.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LogGroup {
     /// Its name.
     pub name: String,
@@ -44,6 +74,9 @@ pub struct LogGroup {
     /// Whether it cannot be deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_protected: bool,
+    /// Its metric filters, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub metric_filters: BTreeMap<String, Wire<pb::MetricFilter>>,
     /// Counts its changes, from 1.
     pub generation: Generation,
 }
@@ -78,6 +111,7 @@ impl LogGroup {
             key_id: String::new(),
             class: "STANDARD".to_owned(),
             is_protected: false,
+            metric_filters: BTreeMap::new(),
             generation: 1,
         }
     }

@@ -20,6 +20,7 @@ use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
 pub(crate) mod alarm_action;
 pub mod collect;
+mod dashboard;
 pub(super) mod definition;
 mod permissions;
 mod reconcile;

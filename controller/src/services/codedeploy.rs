@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use berth_model::codedeploy::validate::{self, deployment};
+use berth_model::codedeploy::validate::{self, deployment, describe};
 use berth_model::core::error::{ApiError, Exception};
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::rpc::server::{Authorize, Decoded};
@@ -16,6 +16,7 @@ use crate::api::handlers::{Answer, Handlers};
 use crate::document;
 use crate::limits::APP_SPEC_BYTES;
 
+mod config;
 pub(super) mod definition;
 mod permissions;
 
@@ -58,6 +59,32 @@ impl DeploymentGroups for Handlers {
         self.decide(request, delete, |_| Ok(pb::DeleteApplicationResponse {})).await
     }
 
+    async fn update_application(
+        &self,
+        request: Request<pb::UpdateApplicationRequest>,
+    ) -> Answer<pb::UpdateApplicationResponse> {
+        let rename = |request: &_, view: &_, _: &mut _| validate::rename(request, view);
+        self.decide(request, rename, |_| Ok(pb::UpdateApplicationResponse {})).await
+    }
+
+    async fn batch_get_applications(
+        &self,
+        request: Request<pb::BatchGetApplicationsRequest>,
+    ) -> Answer<pb::BatchGetApplicationsResponse> {
+        let answer = self.read(request, |request, view| {
+            let applications_info = describe::applications(&request.application_names, view)?;
+            Ok(pb::BatchGetApplicationsResponse { applications_info })
+        });
+        answer.await
+    }
+
+    async fn batch_get_deployment_groups(
+        &self,
+        request: Request<pb::BatchGetDeploymentGroupsRequest>,
+    ) -> Answer<pb::BatchGetDeploymentGroupsResponse> {
+        self.read(request, |request, view| describe::groups(request, view)).await
+    }
+
     async fn create_deployment_group(
         &self,
         request: Request<pb::CreateDeploymentGroupRequest>,
@@ -72,7 +99,7 @@ impl DeploymentGroups for Handlers {
     ) -> Answer<pb::GetDeploymentGroupResponse> {
         let answer = self.read(request, |request, view| {
             let found = validate::group(request.application_name(), request.deployment_group_name(), view)?;
-            let shown = found.spec.to_owned_message();
+            let shown = describe::group(found, view);
             Ok(pb::GetDeploymentGroupResponse { deployment_group_info: Some(shown) })
         });
         answer.await
@@ -185,6 +212,51 @@ impl Deployments for Handlers {
     ) -> Answer<pb::ListDeploymentsResponse> {
         let answer = self.read(request, |request, view| {
             Ok(pb::ListDeploymentsResponse { deployments: deployment::list(request, view), next_token: None })
+        });
+        answer.await
+    }
+
+    async fn batch_get_deployments(
+        &self,
+        request: Request<pb::BatchGetDeploymentsRequest>,
+    ) -> Answer<pb::BatchGetDeploymentsResponse> {
+        let answer = self.read(request, |request, view| {
+            let deployments_info = describe::deployments(&request.deployment_ids, view)?;
+            Ok(pb::BatchGetDeploymentsResponse { deployments_info })
+        });
+        answer.await
+    }
+
+    async fn list_deployment_targets(
+        &self,
+        request: Request<pb::ListDeploymentTargetsRequest>,
+    ) -> Answer<pb::ListDeploymentTargetsResponse> {
+        let answer = self.read(request, |request, view| {
+            let target_ids = vec![describe::target_id(deployment::find(request.deployment_id(), view)?)];
+            Ok(pb::ListDeploymentTargetsResponse { target_ids, next_token: None })
+        });
+        answer.await
+    }
+
+    async fn get_deployment_target(
+        &self,
+        request: Request<pb::GetDeploymentTargetRequest>,
+    ) -> Answer<pb::GetDeploymentTargetResponse> {
+        let answer = self.read(request, |request, view| {
+            let target = describe::target(request.deployment_id(), request.target_id(), view)?;
+            Ok(pb::GetDeploymentTargetResponse { deployment_target: Some(target) })
+        });
+        answer.await
+    }
+
+    async fn batch_get_deployment_targets(
+        &self,
+        request: Request<pb::BatchGetDeploymentTargetsRequest>,
+    ) -> Answer<pb::BatchGetDeploymentTargetsResponse> {
+        let answer = self.read(request, |request, view| {
+            Ok(pb::BatchGetDeploymentTargetsResponse {
+                deployment_targets: describe::targets(request, view)?,
+            })
         });
         answer.await
     }

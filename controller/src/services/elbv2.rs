@@ -1,7 +1,7 @@
 //! Load balancers, as Elastic Load Balancing has them: the handlers.
 
 use berth_model::ec2::subnet;
-use berth_model::elbv2::{LoadBalancer, validate};
+use berth_model::elbv2::{HOSTED_ZONE, LoadBalancer, validate};
 use berth_model::state::State;
 use berth_proto::elb::v2 as pb;
 use berth_proto::elb::v2::load_balancers_server::LoadBalancers;
@@ -19,9 +19,6 @@ mod tag;
 mod target_group;
 
 const GONE: Error = Error::Vanished("the resource");
-
-/// The zone in which clients make alias records for load balancers. There is one, which nobody serves.
-const HOSTED_ZONE: &str = "ZBERTH00000000";
 
 impl LoadBalancers for Handlers {
     async fn create_load_balancer(
@@ -73,8 +70,7 @@ impl LoadBalancers for Handlers {
         &self,
         request: Request<pb::ModifyLoadBalancerAttributesRequest>,
     ) -> Answer<pb::ModifyLoadBalancerAttributesResponse> {
-        let modify = |request: &_, view: &_, _: &mut _| validate::modify_balancer_attributes(request, view);
-        let answer = self.change(request, modify, |attributes, _| {
+        let answer = self.change(request, validate::modify_balancer_attributes, |attributes, _| {
             Ok(pb::ModifyLoadBalancerAttributesResponse { attributes })
         });
         answer.await
@@ -110,6 +106,16 @@ impl LoadBalancers for Handlers {
         answer.await
     }
 
+    async fn describe_capacity_reservation(
+        &self,
+        request: Request<pb::DescribeCapacityReservationRequest>,
+    ) -> Answer<pb::DescribeCapacityReservationResponse> {
+        let answer = self.read(request, |request, view| {
+            validate::capacity_reservation(request, view).map(|()| pb::DescribeCapacityReservationResponse {})
+        });
+        answer.await
+    }
+
     async fn describe_account_limits(
         &self,
         request: Request<pb::DescribeAccountLimitsRequest>,
@@ -130,16 +136,16 @@ fn balancer(balancer: &LoadBalancer, view: &State, domain: &str) -> pb::LoadBala
         if zones.is_empty() {
             zones.push(pb::AvailabilityZone::default());
         }
-        zones[0]
-            .load_balancer_addresses
-            .push(pb::LoadBalancerAddress { ip_address: Some(address.to_string()) });
+        let allocation_id = zones[0].load_balancer_addresses.pop().and_then(|given| given.allocation_id);
+        zones[0].load_balancer_addresses =
+            vec![pb::LoadBalancerAddress { ip_address: Some(address.to_string()), allocation_id }];
     }
     pb::LoadBalancer {
         load_balancer_arn: Some(balancer.arn(view.scope())),
         load_balancer_name: Some(balancer.name.clone()),
         dns_name: Some(balancer.dns_name(region, domain)),
         created_time: Some(balancer.created_at.to_message()),
-        vpc_id: Some(subnet::id("vpc", region)),
+        vpc_id: spec.vpc_id.clone().or_else(|| Some(subnet::id("vpc", region))),
         state: Some(pb::LoadBalancerState { code: Some("active".to_owned()) }),
         canonical_hosted_zone_id: Some(HOSTED_ZONE.to_owned()),
         availability_zones: zones,

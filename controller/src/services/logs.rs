@@ -1,5 +1,6 @@
 //! Log groups, streams and events: the handlers. Groups are in the state, the rest is in the archive.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::logs::{LogGroup, Position, validate};
@@ -14,7 +15,10 @@ use crate::region::Chosen;
 
 pub(super) mod definition;
 mod event;
+pub(crate) mod filtering;
+mod metric_filter;
 mod permissions;
+mod policy;
 mod tail;
 
 impl Logs for Handlers {
@@ -115,6 +119,45 @@ impl Logs for Handlers {
         .await
     }
 
+    async fn tag_log_group(
+        &self,
+        request: Request<pb::TagLogGroupRequest>,
+    ) -> Answer<pb::TagLogGroupResponse> {
+        let tag = |request: &pb::TagLogGroupRequest, view: &State, _: &mut _| {
+            validate::change_tags(
+                validate::find(Some(request.log_group_name()), None, view)?,
+                &request.tags,
+                &[],
+            )
+        };
+        self.change(request, tag, |(), _| Ok(pb::TagLogGroupResponse {})).await
+    }
+
+    async fn untag_log_group(
+        &self,
+        request: Request<pb::UntagLogGroupRequest>,
+    ) -> Answer<pb::UntagLogGroupResponse> {
+        let untag = |request: &pb::UntagLogGroupRequest, view: &State, _: &mut _| {
+            validate::change_tags(
+                validate::find(Some(request.log_group_name()), None, view)?,
+                &BTreeMap::new(),
+                &request.tags,
+            )
+        };
+        self.change(request, untag, |(), _| Ok(pb::UntagLogGroupResponse {})).await
+    }
+
+    async fn list_tags_log_group(
+        &self,
+        request: Request<pb::ListTagsLogGroupRequest>,
+    ) -> Answer<pb::ListTagsLogGroupResponse> {
+        let answer = self.read(request, |request, view| {
+            let group = validate::find(Some(request.log_group_name()), None, view)?;
+            Ok(pb::ListTagsLogGroupResponse { tags: group.tags.clone() })
+        });
+        answer.await
+    }
+
     async fn create_log_stream(
         &self,
         request: Request<pb::CreateLogStreamRequest>,
@@ -211,7 +254,7 @@ fn group_of(group: &LogGroup, view: &State) -> pb::LogGroup {
         log_group_name: Some(group.name.clone()),
         creation_time: Some(group.created_at.unix_ms()),
         retention_in_days: group.retention_days.and_then(|days| i32::try_from(days).ok()),
-        metric_filter_count: Some(0),
+        metric_filter_count: i32::try_from(group.metric_filters.len()).ok(),
         arn: Some(format!("{arn}:*")),
         stored_bytes: None,
         kms_key_id: Some(group.key_id.clone()).filter(|key| !key.is_empty()),

@@ -251,6 +251,10 @@ impl Source for OfRegion {
         all.into_iter().map(|(minute, stats)| Point { at: time(minute), stats }).collect()
     }
 
+    fn units(&self, metric: &Metric) -> Vec<String> {
+        self.keys(metric, |key| key.bucket().is_none()).into_iter().map(|key| key.unit).collect()
+    }
+
     fn spread(&self, metric: &Metric, from: Timestamp, until: Timestamp) -> Vec<(Timestamp, Spread)> {
         let mut all: BTreeMap<u32, Spread> = BTreeMap::new();
         for key in self.keys(metric, |key| key.bucket().is_some()) {

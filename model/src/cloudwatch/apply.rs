@@ -9,6 +9,7 @@ use crate::cloudwatch::limits::ALARM_HISTORY;
 use crate::cloudwatch::{Alarm, Command, Deed, HistoryItem, Transition};
 use crate::command::{Rejection, Reply};
 use crate::ecs::service::ServiceStatus;
+use crate::events::inbox::{Fact, Kind};
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
@@ -34,6 +35,19 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             context.state.cloudwatch.mutes.insert(rule.name.clone(), Arc::new((**rule).clone()));
             context.changed(Change::Alarm(rule.name.clone()));
             APPLIED
+        }
+        Command::PutDashboard(dashboard) => {
+            let dashboards = &mut context.state.cloudwatch.dashboards;
+            let current = dashboards.get(&dashboard.name).map_or(0, |known| known.generation);
+            if dashboard.generation != current + 1 {
+                return Err(Rejection::Stale { seen: dashboard.generation.saturating_sub(1), current });
+            }
+            dashboards.insert(dashboard.name.clone(), Arc::new((**dashboard).clone()));
+            APPLIED
+        }
+        Command::DeleteDashboards(names) => {
+            let removed = names.iter().filter_map(|name| context.state.cloudwatch.dashboards.remove(name));
+            if removed.count() == 0 { UNCHANGED } else { APPLIED }
         }
         Command::DeleteMute(name) => {
             context.state.cloudwatch.mutes.remove(name).ok_or_else(|| gone("alarm mute rule", name))?;
@@ -77,6 +91,14 @@ fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
         let summary = format!("Alarm updated from {} to {}", before.as_str(), now.as_str());
         record(context, &next, "StateUpdate", summary, Some(before));
         wake(context, &next.name);
+        context.state.events.emit(Kind::Alarm, context.revision, context.now, || Fact::Alarm {
+            name: next.name.clone(),
+            description: next.spec.alarm_description().to_owned(),
+            previous: before.as_str().to_owned(),
+            state: now.as_str().to_owned(),
+            reason: next.standing.reason.clone(),
+            evidence: next.standing.evidence.clone(),
+        });
     }
     context.state.cloudwatch.alarms.insert(next.name.clone(), Arc::new(next));
     true

@@ -17,3 +17,12 @@ pub const MUTE_RULES: usize = 500;
 
 /// What became of the alarms of a region; older ones are forgotten.
 pub const ALARM_HISTORY: usize = 5_000;
+
+/// Dashboards of a region; one more is rejected.
+pub const DASHBOARDS: usize = 500;
+
+/// The body of one dashboard; a larger one is rejected. It has to fit into a log entry.
+pub const DASHBOARD_BYTES: usize = 256 << 10;
+
+/// The bodies of all dashboards of a region, which every controller holds in memory; a body beyond it is rejected.
+pub const ALL_DASHBOARDS_BYTES: usize = 16 << 20;

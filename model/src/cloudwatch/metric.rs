@@ -79,6 +79,11 @@ pub trait Source {
     /// The points of a metric from one time until before another, oldest first, one for each minute that has any. Without a unit those of all.
     fn points(&self, metric: &Metric, unit: &str, from: Timestamp, until: Timestamp) -> Vec<Point>;
 
+    /// The units in which a metric has samples. The empty unit stands for all of them together.
+    fn units(&self, _metric: &Metric) -> Vec<String> {
+        vec![String::new()]
+    }
+
     /// How the samples of each minute are spread, where that is kept.
     fn spread(&self, _metric: &Metric, _from: Timestamp, _until: Timestamp) -> Vec<(Timestamp, Spread)> {
         Vec::new()

@@ -9,7 +9,7 @@ use crate::application_autoscaling::{
     Activity, Cause, Command as Scale, Policy, Rule as Kind, Scaling, Target,
 };
 use crate::cloudwatch::evaluate::{AlarmState, MORE};
-use crate::cloudwatch::metric::{Source, floor};
+use crate::cloudwatch::metric::{Source, Statistic, floor};
 use crate::cloudwatch::query::{self, Range};
 use crate::cloudwatch::{
     Alarm, Command as Change, Deed, Figures, Standing, Subject, Transition, Watch, is_url,
@@ -21,6 +21,8 @@ use crate::core::time::Timestamp;
 use crate::ecs::service::ServiceStatus;
 use crate::plan::Plan;
 use crate::state::State;
+
+mod topic;
 
 /// How often alarms are looked at. Source: CloudWatch user guide, "Alarm evaluation".
 const MINUTE: Duration = Duration::from_secs(60);
@@ -37,7 +39,7 @@ const REASON_LENGTH: usize = 1_023;
 
 /// Why an action fails that is an ARN of something else than a policy.
 const NOBODY: &str =
-    "the scaling policy does not exist, and other ARNs are not supported as actions; use a URL instead";
+    "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
 
 /// Plans for a region.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {
@@ -91,6 +93,10 @@ pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) ->
                 Some(_) if standing.state == AlarmState::Alarm => continue,
                 Some(rule) => format!("the rule {} muted it", rule.name),
                 None if is_url(action) => continue,
+                None if topic::is_topic(action) => {
+                    plan.commands.extend(topic::notify(alarm, action, view, now, ids));
+                    continue;
+                }
                 None => NOBODY.to_owned(),
             };
             let since = standing.since.filter(|_| !standing.done.contains(action));
@@ -124,6 +130,10 @@ fn judge(
     let count = watch.need.of + MORE;
     let from = until.minus(watch.period.saturating_mul(count));
     let range = Range { from, until, anchor: until };
+    if alarm.spec.evaluate_low_sample_count_percentile() == "ignore" && has_few_samples(watch, source, range)
+    {
+        return None;
+    }
     let series = match &watch.of {
         Figures::Metric { metric, statistic, unit } => {
             query::series(metric, (*statistic, unit), watch.period, source, range)
@@ -156,6 +166,17 @@ fn judge(
         done: Vec::new(),
     };
     Some(Transition { alarm: alarm.name.clone(), generation: alarm.generation, standing })
+}
+
+/// Whether the newest period has too few samples for the alarm's percentile to be significant.
+/// Source: CloudWatch user guide, "Percentile-based alarms and low data samples".
+fn has_few_samples(watch: &Watch, source: &dyn Source, range: Range) -> bool {
+    let Figures::Metric { metric, statistic, unit } = &watch.of else { return false };
+    let Some(percent) = statistic.percent().filter(|percent| *percent > 0.0 && *percent < 100.0) else {
+        return false;
+    };
+    let counts = query::series(metric, (Statistic::SampleCount, unit), watch.period, source, range);
+    counts.last_key_value().is_some_and(|(_, count)| *count < 1_000.0 / percent.min(100.0 - percent))
 }
 
 /// Moves an alarm to INSUFFICIENT_DATA with the cause as its reason, unless it says so already.

@@ -17,6 +17,8 @@ use crate::core::wire::Wire;
 
 /// Where queries and alarms say nothing. Source: CloudWatch API, `MetricDataQuery.Period`.
 const PERIOD: Duration = Duration::from_secs(300);
+/// Source: CloudWatch API, `MetricStat.Period`.
+const SHORT_PERIODS_S: [i32; 5] = [1, 5, 10, 20, 30];
 /// Reading this much of a stored metric is charged as one data point: it takes time, but is not kept in memory.
 const READ_PER_POINT: Duration = Duration::from_secs(16 * 60);
 /// Matching one metric against this many bytes of a search is charged as one data point.
@@ -82,7 +84,25 @@ pub fn parse(queries: &[pb::MetricDataQuery]) -> Result<Vec<Query>, String> {
         let (id, label) = (id.to_owned(), query.label().to_owned());
         parsed.push(Query { id, label, is_returned: query.return_data.unwrap_or(true), what });
     }
+    label_statistics(&mut parsed);
     Ok(parsed)
+}
+
+/// If a request has several statistics, the default labels of its metrics name them: `orders Sum`.
+fn label_statistics(queries: &mut [Query]) {
+    let mut statistics = queries.iter().filter_map(|query| match &query.what {
+        What::Metric { statistic, .. } => Some(*statistic),
+        What::Expression { .. } => None,
+    });
+    let first = statistics.next();
+    if statistics.all(|other| Some(other) == first) {
+        return;
+    }
+    for query in queries.iter_mut().filter(|query| query.label.is_empty()) {
+        if let What::Metric { metric, statistic, .. } = &query.what {
+            query.label = format!("{} {statistic}", metric.name);
+        }
+    }
 }
 
 fn metric(stat: &pb::MetricStat) -> Result<What, String> {
@@ -98,9 +118,12 @@ fn metric(stat: &pb::MetricStat) -> Result<What, String> {
     })
 }
 
-/// Seconds of a period. What is shorter than a minute is not kept.
+/// A period. Metrics are stored by the minute, so a shorter one has the same data points as a minute.
 pub fn period(seconds: i32) -> Result<Duration, String> {
-    let wrong = || format!("Period must be a multiple of 60 seconds, not {seconds}.");
+    if SHORT_PERIODS_S.contains(&seconds) {
+        return Ok(RESOLUTION);
+    }
+    let wrong = || format!("Period must be 1, 5, 10, 20, 30 or a multiple of 60 seconds, not {seconds}.");
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).ok_or_else(wrong)?;
     if seconds % RESOLUTION.as_secs() != 0 { Err(wrong()) } else { Ok(Duration::from_secs(seconds)) }
 }

@@ -9,6 +9,7 @@ use crate::core::page::{self, Order, Page};
 use crate::core::tag::of_pairs;
 
 pub mod alarm;
+pub mod dashboard;
 pub mod describe;
 pub mod mute;
 pub mod read;
@@ -51,7 +52,7 @@ const UNITS: [&str; 27] = [
     "None",
 ];
 
-fn check_names(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Result<(), ApiError> {
+pub(crate) fn check_names(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Result<(), ApiError> {
     for (what, text) in [("Namespace", namespace), ("MetricName", name)] {
         if text.is_empty() || text.chars().count() > NAME_LENGTH || text.chars().any(char::is_control) {
             return Err(invalid(format!("{what} must have 1 to {NAME_LENGTH} characters: {text:?}.")));
@@ -78,7 +79,7 @@ fn check_names(namespace: &str, name: &str, dimensions: &[pb::Dimension]) -> Res
     Ok(())
 }
 
-fn check_unit(unit: &str) -> Result<(), ApiError> {
+pub(crate) fn check_unit(unit: &str) -> Result<(), ApiError> {
     if unit.is_empty() || UNITS.contains(&unit) {
         return Ok(());
     }
@@ -95,10 +96,12 @@ fn cut<T>(
     order: Order,
     key: impl Fn(&T) -> String,
 ) -> Result<Page<T>, ApiError> {
-    let bounds = page::parse(next_token, most, PAGE);
-    Ok(bounds
-        .map_err(|error| ApiError::new(Exception::InvalidNextToken, error.message))?
-        .cut(items, order, key))
+    Ok(bounds(next_token, most, PAGE)?.cut(items, order, key))
+}
+
+fn bounds(next_token: Option<&str>, most: Option<i32>, default: usize) -> Result<page::Bounds, ApiError> {
+    page::parse(next_token, most, default)
+        .map_err(|error| ApiError::new(Exception::InvalidNextToken, error.message))
 }
 
 fn invalid(text: impl Into<String>) -> ApiError {

@@ -6,6 +6,7 @@ use crate::apply::{APPLIED, Context, gone};
 use crate::codedeploy::Command;
 use crate::codedeploy::limits::CODE_DEPLOYMENTS;
 use crate::command::{Rejection, Reply};
+use crate::core::wire::Wire;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     let tables = &mut context.state.codedeploy;
@@ -19,6 +20,26 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         }
         Command::DeleteApplication(name) => {
             tables.applications.remove(name).ok_or_else(|| gone("application", name))?;
+        }
+        Command::CreateConfig(config) => {
+            if tables.configs.contains_key(config.deployment_config_name()) {
+                return Err(Rejection::Stale { seen: 0, current: 1 });
+            }
+            tables.configs.insert(config.deployment_config_name().to_owned(), config.clone());
+        }
+        Command::DeleteConfig(name) => {
+            if tables.user_of(name).is_some() {
+                return Err(Rejection::Stale { seen: 0, current: 1 });
+            }
+            tables.configs.remove(name).ok_or_else(|| gone("deployment configuration", name))?;
+        }
+        Command::RenameDeployments { from, to } => {
+            for deployment in tables.deployments.iter_mut().filter(|one| one.spec.application_name() == from)
+            {
+                let mut spec = deployment.spec.to_owned_message();
+                spec.application_name = Some(to.clone());
+                Arc::make_mut(deployment).spec = Wire::new(spec);
+            }
         }
         Command::Deploy(deployment) => {
             tables.deployments.push_back(Arc::new((**deployment).clone()));

@@ -8,7 +8,7 @@ use crate::codedeploy::limits::CODE_APPLICATIONS;
 use crate::codedeploy::{Application, Command as Change, Group};
 use crate::command::Command;
 use crate::core::arn::uuid;
-use crate::core::error::{ApiError, Exception};
+use crate::core::error::{ApiError, CodeDeployError, Exception};
 use crate::core::tag::of_pairs;
 use crate::core::wire::Wire;
 use crate::ecs::view::name;
@@ -16,9 +16,9 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, unsupported};
 
 mod appspec;
+pub mod config;
 pub mod deployment;
-
-use deployment::Strategy;
+pub mod describe;
 
 /// The one platform that there is here.
 const PLATFORM: &str = "ECS";
@@ -39,6 +39,18 @@ fn plain<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
         return Err(ApiError::invalid(format!("{what} must have 1 to {NAME_LENGTH} characters: {text:?}.")));
     }
     Ok(text)
+}
+
+/// AWS's default is Server.
+fn check_platform(given: &str) -> Result<(), ApiError> {
+    match given {
+        PLATFORM => Ok(()),
+        "" | "Server" | "Lambda" => Err(unsupported("A computePlatform other than ECS")),
+        other => Err(error(
+            CodeDeployError::InvalidComputePlatform.into(),
+            format!("computePlatform must be ECS, is {other:?}."),
+        )),
+    }
 }
 
 fn put(application: Application) -> Command {
@@ -73,9 +85,7 @@ pub fn create(
     admission: &mut Admission,
 ) -> Accepted<String> {
     let name = plain("applicationName", request.application_name())?;
-    if request.compute_platform() != PLATFORM {
-        return Err(unsupported(&format!("The computePlatform {:?} (use ECS)", request.compute_platform())));
-    }
+    check_platform(request.compute_platform())?;
     if view.codedeploy().application(name).is_some() {
         return Err(error(Exception::ApplicationExists, format!("Application already exists: {name}")));
     }
@@ -102,6 +112,35 @@ pub fn shown(application: &Application) -> pb::ApplicationInfo {
         linked_to_git_hub: Some(false),
         compute_platform: Some(PLATFORM.to_owned()),
     }
+}
+
+/// UpdateApplication, which can only rename it.
+pub fn rename(request: &pb::UpdateApplicationRequest, view: &State) -> Decided<()> {
+    let known = application(request.application_name(), view)?;
+    let Some(to) = request.new_application_name.as_deref().filter(|to| *to != known.name) else {
+        return Ok(((), None));
+    };
+    if view.codedeploy().application(plain("newApplicationName", to)?).is_some() {
+        return Err(error(Exception::ApplicationExists, format!("Application already exists: {to}")));
+    }
+    let mut renamed = Application { name: to.to_owned(), generation: 0, ..known.clone() };
+    for group in renamed.groups.values_mut() {
+        group.spec = Wire::new(pb::DeploymentGroupInfo {
+            application_name: Some(to.to_owned()),
+            ..group.spec.to_owned_message()
+        });
+    }
+    let commands = vec![
+        // Fails if a group has changed meanwhile.
+        put(known.clone()),
+        Command::CodeDeploy(Box::new(Change::DeleteApplication(known.name.clone()))),
+        put(renamed),
+        Command::CodeDeploy(Box::new(Change::RenameDeployments {
+            from: known.name.clone(),
+            to: to.to_owned(),
+        })),
+    ];
+    Ok(((), Some(Command::Together(commands))))
 }
 
 /// DeleteApplication, with its groups. One that is not there is passed over.
@@ -146,6 +185,7 @@ pub fn create_group(
         compute_platform: Some(PLATFORM.to_owned()),
         ecs_services: request.ecs_services.clone(),
         outdated_instances_strategy: request.outdated_instances_strategy.clone(),
+        ..pb::DeploymentGroupInfo::default()
     };
     let group = Group { spec: Wire::new(checked(spec, view)?), tags: tags(&request.tags)? };
     let mut next = application.clone();
@@ -164,8 +204,8 @@ fn is_nothing(value: Option<&prost_types::Value>) -> bool {
 
 /// What a group comes to, with what it is where nothing was said. Clients read both waiting times, also where there are none.
 fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::DeploymentGroupInfo, ApiError> {
-    spec.deployment_config_name.get_or_insert_with(|| deployment::AT_ONCE.to_owned());
-    Strategy::of(spec.deployment_config_name())?;
+    spec.deployment_config_name.get_or_insert_with(|| config::AT_ONCE.to_owned());
+    config::find(spec.deployment_config_name(), view)?;
     let style = spec.deployment_style.get_or_insert_with(|| pb::DeploymentStyle {
         deployment_type: Some("BLUE_GREEN".to_owned()),
         deployment_option: Some("WITH_TRAFFIC_CONTROL".to_owned()),
@@ -179,12 +219,23 @@ fn checked(mut spec: pb::DeploymentGroupInfo, view: &State) -> Result<pb::Deploy
     let times = spec.blue_green_deployment_configuration.get_or_insert_default();
     let end = times.terminate_blue_instances_on_deployment_success.get_or_insert_default();
     end.termination_wait_time_in_minutes.get_or_insert(0);
-    if end.action.get_or_insert_with(|| "TERMINATE".to_owned()) != "TERMINATE" {
-        return Err(unsupported("KEEP_ALIVE for the original tasks"));
+    match end.action.get_or_insert_with(|| "TERMINATE".to_owned()).as_str() {
+        "TERMINATE" => {}
+        "KEEP_ALIVE" => return Err(unsupported("KEEP_ALIVE for the original tasks")),
+        other => {
+            return Err(ApiError::invalid(format!(
+                "The action for the original tasks must be TERMINATE, is {other:?}."
+            )));
+        }
     }
     let ready = times.deployment_ready_option.get_or_insert_default();
     ready.wait_time_in_minutes.get_or_insert(0);
-    ready.action_on_timeout.get_or_insert_with(|| "CONTINUE_DEPLOYMENT".to_owned());
+    let on_timeout = ready.action_on_timeout.get_or_insert_with(|| "CONTINUE_DEPLOYMENT".to_owned());
+    if !["CONTINUE_DEPLOYMENT", "STOP_DEPLOYMENT"].contains(&on_timeout.as_str()) {
+        return Err(ApiError::invalid(format!(
+            "actionOnTimeout must be CONTINUE_DEPLOYMENT or STOP_DEPLOYMENT, is {on_timeout:?}."
+        )));
+    }
     let [service] = spec.ecs_services.as_slice() else {
         return Err(ApiError::invalid(
             "For ECS deployment group, ecsServices must have exactly one service.",
@@ -230,6 +281,7 @@ pub fn update_group(request: &pb::UpdateDeploymentGroupRequest, view: &State) ->
         application_name: before.application_name,
         deployment_group_id: before.deployment_group_id,
         compute_platform: before.compute_platform,
+        ..pb::DeploymentGroupInfo::default()
     };
     let (mut next, tags) = (known.clone(), group.tags.clone());
     next.groups.remove(name);

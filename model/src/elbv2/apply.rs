@@ -11,7 +11,14 @@ use crate::ecs::task::{DesiredStatus, Health, Task};
 use crate::elbv2::address::Holder;
 use crate::elbv2::{Command, Listener, LoadBalancer, Standing, StandingNote, TargetGroup, in_use, shares};
 
+/// Earlier controllers let two load balancers take a port at once.
+const PORT_CHECK_LEVEL: u32 = 16;
+
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+    if context.state.vpcs().has_resources() && !matches!(command, Command::HoldAddresses(_)) {
+        // Agents know the subnets, the ports and the targets of load balancers.
+        context.changed(Change::Vpc);
+    }
     match command {
         Command::PutBalancer(balancer) => put_balancer(context, balancer),
         Command::DeleteBalancer(name) => {
@@ -48,6 +55,16 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
     // Two that were made at once chose the same.
     let has_it = |other: &LoadBalancer| other.name != balancer.name && other.address == balancer.address;
     if balancer.address.is_some() && tables.balancers().any(has_it) {
+        return Err(Rejection::Stale { seen: current, current: current + 1 });
+    }
+    // Concurrent requests both found the port free. The second is validated again.
+    let is_new = |port: &u16| tables.balancers.get(&balancer.name).is_none_or(|known| !known.has_port(*port));
+    let is_taken = |port: u16| {
+        let mut others = tables.balancers().filter(|other| other.name != balancer.name);
+        others.any(|other| other.shares_addresses(balancer) && other.has_port(port))
+    };
+    let mut added = balancer.listeners.iter().map(|listener| listener.port).filter(is_new);
+    if context.state.level >= PORT_CHECK_LEVEL && added.any(is_taken) {
         return Err(Rejection::Stale { seen: current, current: current + 1 });
     }
     if let Some(lost) = balancer.groups().find(|arn| tables.group(arn, &context.state.scope).is_none()) {

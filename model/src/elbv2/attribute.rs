@@ -1,6 +1,7 @@
 //! Attributes of load balancers, listeners and target groups: which there are, what each is by itself, and what it may become.
 //!
-//! Clients ask for all of them and set what they care about. One that nobody here would obey can be set to what it is, and to nothing else.
+//! An attribute that Berth does not implement is stored without effect if it only tunes AWS's infrastructure. If it promises logs,
+//! headers or protection, only its default is accepted.
 
 use std::collections::BTreeMap;
 
@@ -46,10 +47,12 @@ enum Allowed {
     OneOf(&'static [&'static str]),
     /// A number of this range, or what it is by itself.
     Number(u32, u32),
+    /// The same, or `off`.
+    NumberOrOff(u32, u32),
     /// At most so many printable characters.
     Text(usize),
 }
-use Allowed::{Flag, Nothing, Number, OneOf, Text};
+use Allowed::{Flag, Nothing, Number, NumberOrOff, OneOf, Text};
 
 /// Whether a load balancer can be deleted.
 pub const PROTECTED: &str = "deletion_protection.enabled";
@@ -73,6 +76,8 @@ pub const KEEP_HOST: &str = "routing.http.preserve_host_header.enabled";
 pub const CLIENT_PORT: &str = "routing.http.xff_client_port.enabled";
 /// What becomes of `X-Forwarded-For`.
 pub const FORWARDED_FOR: &str = "routing.http.xff_header_processing.mode";
+/// How ambiguous requests are treated. The proxy always rejects them, also with `monitor`.
+pub const DESYNC: &str = "routing.http.desync_mitigation_mode";
 /// Whether answers say what made them.
 pub const SERVER: &str = "routing.http.response.server.enabled";
 /// How long a target that leaves may go on with its requests.
@@ -112,24 +117,24 @@ const BALANCER: &[Attribute] = &[
     Attribute(ACCESS_LOGS, "false", Flag),
     Attribute(ACCESS_LOG_GROUP, "", Text(LOG_NAME)),
     Attribute(ACCESS_LOG_PREFIX, "", Text(LOG_NAME)),
-    Attribute("ipv6.deny_all_igw_traffic", "false", Nothing),
-    Attribute("zonal_shift.config.enabled", "false", Nothing),
+    Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
+    Attribute("zonal_shift.config.enabled", "false", Flag),
     Attribute(IDLE_TIMEOUT, "60", Number(1, 4_000)),
     Attribute(CLIENT_KEEP_ALIVE, "3600", Number(60, 604_800)),
     Attribute("connection_logs.s3.enabled", "false", Nothing),
-    Attribute("connection_logs.s3.bucket", "", Nothing),
-    Attribute("connection_logs.s3.prefix", "", Nothing),
+    Attribute("connection_logs.s3.bucket", "", Text(LOG_NAME)),
+    Attribute("connection_logs.s3.prefix", "", Text(LOG_NAME)),
     Attribute("health_check_logs.s3.enabled", "false", Nothing),
-    Attribute("health_check_logs.s3.bucket", "", Nothing),
-    Attribute("health_check_logs.s3.prefix", "", Nothing),
+    Attribute("health_check_logs.s3.bucket", "", Text(LOG_NAME)),
+    Attribute("health_check_logs.s3.prefix", "", Text(LOG_NAME)),
     Attribute(HTTP2, "true", Flag),
     Attribute(DROP_INVALID, "false", Flag),
     Attribute(KEEP_HOST, "false", Flag),
     Attribute(CLIENT_PORT, "false", Flag),
     Attribute("routing.http.x_amzn_tls_version_and_cipher_suite.enabled", "false", Nothing),
     Attribute(FORWARDED_FOR, "append", OneOf(&["append", "preserve", "remove"])),
-    Attribute("routing.http.desync_mitigation_mode", "defensive", Nothing),
-    Attribute("waf.fail_open.enabled", "false", Nothing),
+    Attribute(DESYNC, "defensive", OneOf(&["defensive", "monitor"])),
+    Attribute("waf.fail_open.enabled", "false", Flag),
 ];
 
 /// Source: ELB API, `ListenerAttribute.Key`.
@@ -145,6 +150,15 @@ const LISTENER: &[Attribute] = &[
     Attribute("routing.http.response.content_security_policy.header_value", "", Text(VALUE)),
     Attribute("routing.http.response.x_content_type_options.header_value", "", Text(VALUE)),
     Attribute("routing.http.response.x_frame_options.header_value", "", Text(VALUE)),
+    // Names for request headers that Berth never adds.
+    Attribute("routing.http.request.x_amzn_mtls_clientcert.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert_issuer.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert_leaf.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert_serial_number.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert_subject.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_mtls_clientcert_validity.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_tls_cipher_suite.header_name", "", Text(VALUE)),
+    Attribute("routing.http.request.x_amzn_tls_version.header_name", "", Text(VALUE)),
 ];
 
 /// Source: ELB API, `TargetGroupAttribute.Key`.
@@ -156,11 +170,12 @@ const GROUP: &[Attribute] = &[
     Attribute(STICKY_APP_S, "86400", Number(1, 604_800)),
     Attribute(STICKY_COOKIE, "", Text(COOKIE)),
     Attribute(SLOW_START, "0", Number(30, 900)),
+    Attribute("lambda.multi_value_headers.enabled", "false", Nothing),
     Attribute(ALGORITHM, "round_robin", OneOf(&["round_robin", "least_outstanding_requests", RANDOM])),
-    Attribute("load_balancing.algorithm.anomaly_mitigation", "off", Nothing),
-    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute("load_balancing.algorithm.anomaly_mitigation", "off", OneOf(&["on", "off"])),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
     Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
@@ -168,14 +183,15 @@ const GROUP: &[Attribute] = &[
 /// Source: ELB API, `LoadBalancerAttribute.Key`.
 const NETWORK_BALANCER: &[Attribute] = &[
     Attribute(PROTECTED, "false", Flag),
-    // Requests go to all zones.
-    Attribute("load_balancing.cross_zone.enabled", "true", Nothing),
+    // Connections go to all zones, whatever it says.
+    Attribute("load_balancing.cross_zone.enabled", "true", Flag),
     Attribute("access_logs.s3.enabled", "false", Nothing),
-    Attribute("access_logs.s3.bucket", "", Nothing),
-    Attribute("access_logs.s3.prefix", "", Nothing),
-    Attribute("ipv6.deny_all_igw_traffic", "false", Nothing),
-    Attribute("zonal_shift.config.enabled", "false", Nothing),
-    Attribute("dns_record.client_routing_policy", "any_availability_zone", Nothing),
+    Attribute("access_logs.s3.bucket", "", Text(LOG_NAME)),
+    Attribute("access_logs.s3.prefix", "", Text(LOG_NAME)),
+    Attribute("ipv6.deny_all_igw_traffic", "false", Flag),
+    Attribute("zonal_shift.config.enabled", "false", Flag),
+    Attribute("dns_record.client_routing_policy", "any_availability_zone", OneOf(ROUTING_POLICIES)),
+    Attribute("secondary_ips.auto_assigned.per_subnet", "0", Number(0, 7)),
 ];
 
 /// Source: ELB API, `ListenerAttribute.Key`.
@@ -184,16 +200,17 @@ const NETWORK_LISTENER: &[Attribute] = &[Attribute(TCP_IDLE_TIMEOUT, "350", Numb
 /// Source: ELB API, `TargetGroupAttribute.Key`.
 const NETWORK_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
-    Attribute("deregistration_delay.connection_termination.enabled", "false", Nothing),
+    Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
     Attribute(STICKY, "false", Flag),
     Attribute(STICKY_TYPE, "source_ip", Nothing),
     // Targets see the proxy, and are told of the client where that is wanted.
-    Attribute("preserve_client_ip.enabled", "false", Nothing),
+    Attribute("preserve_client_ip.enabled", "false", Flag),
     Attribute(PROXY_PROTOCOL, "false", Flag),
-    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
-    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
+    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Flag),
+    Attribute("target_health_state.unhealthy.draining_interval_seconds", "0", Number(0, 360_000)),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
     Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
@@ -201,15 +218,16 @@ const NETWORK_GROUP: &[Attribute] = &[
 /// The same. Datagrams have nothing around them in which a target could be told of its client.
 const DATAGRAM_GROUP: &[Attribute] = &[
     Attribute(DEREGISTRATION_DELAY, "300", Number(0, 3_600)),
-    Attribute("deregistration_delay.connection_termination.enabled", "false", Nothing),
+    Attribute("deregistration_delay.connection_termination.enabled", "false", Flag),
     Attribute(STICKY, "false", Flag),
     Attribute(STICKY_TYPE, "source_ip", Nothing),
-    Attribute("preserve_client_ip.enabled", "false", Nothing),
+    Attribute("preserve_client_ip.enabled", "false", Flag),
     Attribute(PROXY_PROTOCOL, "false", Nothing),
-    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Nothing),
-    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", Nothing),
-    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Nothing),
+    Attribute("load_balancing.cross_zone.enabled", "use_load_balancer_configuration", Flag),
+    Attribute("target_health_state.unhealthy.connection_termination.enabled", "false", Flag),
+    Attribute("target_health_state.unhealthy.draining_interval_seconds", "0", Number(0, 360_000)),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.count", "1", NumberOrOff(1, 1_000)),
+    Attribute("target_group_health.dns_failover.minimum_healthy_targets.percentage", "off", Number(1, 100)),
     Attribute(LEAST_HEALTHY, "1", Number(1, 1_000)),
     Attribute(LEAST_HEALTHY_PERCENT, "off", Number(1, 100)),
 ];
@@ -223,6 +241,8 @@ const COOKIE: usize = 64;
 /// How cookies of the load balancer begin.
 const OWN_COOKIES: &str = "AWSALB";
 const RANDOM: &str = "weighted_random";
+const ROUTING_POLICIES: &[&str] =
+    &["any_availability_zone", "availability_zone_affinity", "partial_availability_zone_affinity"];
 
 // === impl Kind ===
 
@@ -298,7 +318,8 @@ impl Allowed {
                 ", or another boolean ('true' and 'false' are valid)".to_owned(),
             ),
             OneOf(values) => (values.contains(&value), format!(", or one of {}", values.join(", "))),
-            Number(from, to) => {
+            NumberOrOff(..) if value == "off" => (true, String::new()),
+            Number(from, to) | NumberOrOff(from, to) => {
                 let number = value.parse::<u32>().ok().filter(|number| number.to_string() == value);
                 let is_allowed = number.is_some_and(|number| (*from..=*to).contains(&number));
                 (is_allowed, format!(", or a number from {from} to {to}"))

@@ -29,3 +29,6 @@ pub const EXPRESSION_BYTES: usize = 1 << 20;
 
 /// Certificates of a listener beside its default one. See [`BALANCERS`].
 pub const CERTIFICATES_PER_LISTENER: usize = 25;
+
+/// Stickiness policies of a Classic Load Balancer; one more is rejected. Each listener can use one.
+pub const POLICIES_PER_BALANCER: usize = 100;

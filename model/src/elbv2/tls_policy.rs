@@ -65,6 +65,18 @@ pub fn versions(name: &str) -> (bool, bool) {
     (versions != Tls13, versions != Tls12)
 }
 
+/// The protocols that an ALPN policy offers, the preferred one first. `None` for an unknown policy.
+pub fn alpn(policy: &str) -> Option<&'static [&'static str]> {
+    Some(match policy {
+        "None" => &[],
+        "HTTP1Only" => &["http/1.1", "http/1.0"],
+        "HTTP2Only" => &["h2"],
+        "HTTP2Optional" => &["http/1.1", "http/1.0", "h2"],
+        "HTTP2Preferred" => &["h2", "http/1.1", "http/1.0"],
+        _ => return None,
+    })
+}
+
 /// All policies, as they are shown.
 pub fn shown() -> Vec<pb::SslPolicy> {
     let one = |(name, _): &(&str, Versions)| {
@@ -83,7 +95,7 @@ pub fn shown() -> Vec<pb::SslPolicy> {
                 .collect(),
             ciphers: (1..).zip(ciphers).map(cipher).collect(),
             name: Some((*name).to_owned()),
-            supported_load_balancer_types: vec!["application".to_owned()],
+            supported_load_balancer_types: vec!["application".to_owned(), "network".to_owned()],
         }
     };
     POLICIES.iter().map(one).collect()

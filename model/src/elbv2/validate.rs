@@ -11,7 +11,9 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::limits::RULES_PER_BALANCER;
 use crate::core::page::{self, Order, Page};
 use crate::core::wire::Wire;
-use crate::ec2::subnet;
+use crate::ec2::validate::vpc::usage;
+use crate::ec2::view::subnet::zone_name;
+use crate::ec2::view::zone::Zones;
 use crate::elbv2::address::{Audience, Pool};
 use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOGS, PROTECTED};
 use crate::elbv2::limits::{
@@ -23,6 +25,7 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
 
 pub mod action;
+pub mod classic;
 pub(crate) mod condition;
 mod jwt;
 pub mod listener;
@@ -45,14 +48,8 @@ pub fn create_balancer(
     admission: &mut Admission,
 ) -> Decided<String> {
     let name = checked_name("load balancer", request.name())?;
-    let is = |given: &str, expected: &[&str]| given.is_empty() || expected.contains(&given);
-    if !is(request.r#type(), &["application", "network"]) {
-        return Err(unsupported("A load balancer type other than application and network"));
-    }
-    if !is(request.scheme(), &["internet-facing", "internal"]) {
-        let text = format!("Scheme '{}' must be internet-facing or internal", request.scheme());
-        return Err(ApiError::invalid(text));
-    }
+    check_choice("load balancer type", request.r#type(), &["application", "network"], &["gateway"])?;
+    check_choice("scheme", request.scheme(), &["internet-facing", "internal"], &[])?;
     check_address_type(request.ip_address_type())?;
     let scheme = if request.scheme() == "internal" { "internal" } else { "internet-facing" };
     let kind = if request.r#type() == "network" { "network" } else { "application" };
@@ -60,14 +57,18 @@ pub fn create_balancer(
         scheme: Some(scheme.to_owned()),
         r#type: Some(kind.to_owned()),
         ip_address_type: Some("ipv4".to_owned()),
-        availability_zones: zones(&request.subnets, &request.subnet_mappings, view),
+        availability_zones: with_addresses(
+            zones(&request.subnets, &request.subnet_mappings, view),
+            &request.subnet_mappings,
+        )?,
         security_groups: security_groups(&request.security_groups, view)?,
         host_addresses: host_addresses(&request.host_addresses)?,
         ..pb::LoadBalancer::default()
     };
+    let spec = in_vpc(spec, view)?;
     let tables = view.elb();
     if let Some(known) = tables.balancers().find(|known| known.name == name) {
-        if *known.spec == spec {
+        if without_zone_names(known.spec.to_owned_message()) == without_zone_names(spec) {
             return Ok((known.name.clone(), None));
         }
         let text = format!("A load balancer with the same name '{name}' exists, but with different settings");
@@ -119,19 +120,31 @@ fn host_addresses(given: &[String]) -> Result<Vec<String>, ApiError> {
 
 /// Each zone that a subnet is in. An id that was made elsewhere says none.
 fn zones(subnets: &[String], mappings: &[pb::SubnetMapping], view: &State) -> Vec<pb::AvailabilityZone> {
+    let all = Zones::new(view, &view.asg().drivers);
     let mapped = mappings.iter().map(pb::SubnetMapping::subnet_id);
     let zone = |id: &str| {
-        let mut zones = view.instances().map(|instance| instance.zone());
-        let zone_name = zones.find(|zone| subnet::id("subnet", zone) == id).map(str::to_owned);
+        let zone_name = zone_name(view, id).map(|name| all.name_of(&name));
         pb::AvailabilityZone { zone_name, subnet_id: Some(id.to_owned()), ..pb::AvailabilityZone::default() }
     };
     subnets.iter().map(String::as_str).chain(mapped).map(zone).collect()
 }
 
+/// The same subnet may have had another zone name in an earlier release.
+fn without_zone_names(mut spec: pb::LoadBalancer) -> pb::LoadBalancer {
+    spec.availability_zones.iter_mut().for_each(|zone| zone.zone_name = None);
+    spec
+}
+
+/// The same load balancer with the VPC of its subnets, unless that is the default VPC.
+fn in_vpc(spec: pb::LoadBalancer, view: &State) -> Result<pb::LoadBalancer, ApiError> {
+    let subnets = spec.availability_zones.iter().map(pb::AvailabilityZone::subnet_id);
+    Ok(pb::LoadBalancer { vpc_id: usage::check(subnets, &spec.security_groups, view)?, ..spec })
+}
+
 /// The ids of groups that somebody made: a wrong one would let everybody in.
 fn security_groups(given: &[String], view: &State) -> Result<Vec<String>, ApiError> {
     let known = |reference: &String| {
-        let group = view.security_group(reference).map(|group| group.id.clone());
+        let group = view.group_or_default(reference).map(|group| group.id.clone());
         group.ok_or_else(|| {
             let text = format!("The security group '{reference}' does not exist");
             ApiError::new(Exception::InvalidSecurityGroup, text)
@@ -141,10 +154,36 @@ fn security_groups(given: &[String], view: &State) -> Result<Vec<String>, ApiErr
 }
 
 fn check_address_type(given: &str) -> Result<(), ApiError> {
-    if ["", "ipv4"].contains(&given) {
-        return Ok(());
+    check_choice("IP address type", given, &["ipv4"], &["dualstack", "dualstack-without-public-ipv4"])
+}
+
+/// Checks an optional enum value. One that only AWS has is not supported, and any other is a mistake.
+fn check_choice(what: &str, given: &str, supported: &[&str], only_on_aws: &[&str]) -> Result<(), ApiError> {
+    if given.is_empty() || supported.contains(&given) {
+        Ok(())
+    } else if only_on_aws.contains(&given) {
+        Err(unsupported(&format!("The {what} {given}")))
+    } else {
+        Err(ApiError::invalid(format!("The {what} '{given}' must be one of {}", supported.join(", "))))
     }
-    Err(unsupported("A load balancer address type other than ipv4"))
+}
+
+/// Records the Elastic IP of each subnet mapping, which has no effect. Berth chooses a load balancer's address itself.
+fn with_addresses(
+    mut zones: Vec<pb::AvailabilityZone>,
+    mappings: &[pb::SubnetMapping],
+) -> Result<Vec<pb::AvailabilityZone>, ApiError> {
+    for mapping in mappings {
+        if !mapping.private_ipv4_address().is_empty() || !mapping.ipv6_address().is_empty() {
+            return Err(unsupported("A subnet mapping with PrivateIPv4Address or IPv6Address"));
+        }
+        let zone = zones.iter_mut().find(|zone| zone.subnet_id() == mapping.subnet_id());
+        if let Some(zone) = zone.filter(|_| !mapping.allocation_id().is_empty()) {
+            let allocation_id = mapping.allocation_id.clone();
+            zone.load_balancer_addresses = vec![pb::LoadBalancerAddress { allocation_id, ip_address: None }];
+        }
+    }
+    Ok(zones)
 }
 
 /// DescribeLoadBalancers. Whoever asks for one that is not there gets none.
@@ -152,7 +191,7 @@ pub fn balancers<'a>(
     request: &pb::DescribeLoadBalancersRequest,
     view: &'a State,
 ) -> Listed<&'a LoadBalancer> {
-    let all = || view.elb().balancers();
+    let all = || view.elb().balancers().filter(|balancer| balancer.classic.is_none());
     let by_arn = request.load_balancer_arns.iter().map(|arn| balancer(arn, view));
     let by_name = request.names.iter().map(|name| {
         let found = all().find(|balancer| balancer.name == *name);
@@ -168,7 +207,7 @@ pub fn balancers<'a>(
 
 /// The load balancer of an ARN.
 fn balancer<'a>(arn: &str, view: &'a State) -> Result<&'a LoadBalancer, ApiError> {
-    view.elb().balancer(arn, view.scope()).ok_or_else(|| {
+    view.elb().balancer(arn, view.scope()).filter(|balancer| balancer.classic.is_none()).ok_or_else(|| {
         ApiError::new(Exception::LoadBalancerNotFound, format!("Load balancer '{arn}' not found"))
     })
 }
@@ -197,20 +236,33 @@ pub fn balancer_attributes(
 pub fn modify_balancer_attributes(
     request: &pb::ModifyLoadBalancerAttributesRequest,
     view: &State,
+    admission: &mut Admission,
 ) -> Accepted<Vec<pb::Attribute>> {
     let mut next = next(balancer(request.load_balancer_arn(), view)?);
     next.settings.attributes = next.kind().set(&next.settings.attributes, &request.attributes)?;
-    check_access_log(&next, view)?;
-    let shown = next.attributes().shown();
-    Ok((shown, put(next)))
+    let (shown, log_group) = (next.attributes().shown(), access_log_group(&next, view, admission)?);
+    let command = match log_group {
+        Some(create) => Command::Together(vec![create, put(next)]),
+        None => put(next),
+    };
+    Ok((shown, command))
 }
 
-/// Where AWS has a bucket there is a log group, which has to be there.
-fn check_access_log(balancer: &LoadBalancer, view: &State) -> Result<(), ApiError> {
+/// Access logs go to the log group that is named like the bucket. Stacks written for AWS create only the bucket, so the
+/// result is the command that creates the log group for it.
+fn access_log_group(
+    balancer: &LoadBalancer,
+    view: &State,
+    admission: &mut Admission,
+) -> Result<Option<Command>, ApiError> {
     let (attributes, refused) = (balancer.attributes(), Exception::InvalidConfigurationRequest);
     let name = attributes.text(ACCESS_LOG_GROUP);
     if !attributes.flag(ACCESS_LOGS) || view.log_group(name).is_some() {
-        return Ok(());
+        return Ok(None);
+    }
+    if view.s3().bucket(name).is_ok() {
+        return crate::logs::validate::create_for_container(name, view, admission)
+            .map(|((), create)| Some(create));
     }
     if name.is_empty() {
         return Err(ApiError::new(
@@ -227,28 +279,63 @@ fn check_access_log(balancer: &LoadBalancer, view: &State) -> Result<(), ApiErro
 
 /// SetSubnets: the zones that it has then.
 pub fn set_subnets(request: &pb::SetSubnetsRequest, view: &State) -> Accepted<Vec<pb::AvailabilityZone>> {
-    let balancer = balancer(request.load_balancer_arn(), view)?;
+    replace_subnets(balancer(request.load_balancer_arn(), view)?, request, view)
+}
+
+fn replace_subnets(
+    balancer: &LoadBalancer,
+    request: &pb::SetSubnetsRequest,
+    view: &State,
+) -> Accepted<Vec<pb::AvailabilityZone>> {
     check_address_type(request.ip_address_type())?;
-    let zones = zones(&request.subnets, &request.subnet_mappings, view);
+    let zones =
+        with_addresses(zones(&request.subnets, &request.subnet_mappings, view), &request.subnet_mappings)?;
     if zones.is_empty() {
         return Err(ApiError::invalid("At least one subnet must be specified"));
     }
     let spec = pb::LoadBalancer { availability_zones: zones.clone(), ..balancer.spec.to_owned_message() };
+    let spec = in_vpc(spec, view)?;
+    if spec.vpc_id != balancer.spec.vpc_id {
+        return Err(ApiError::invalid("A load balancer cannot move to subnets of another VPC"));
+    }
     Ok((zones, put(LoadBalancer { spec: Wire::new(spec), ..next(balancer) })))
 }
 
 /// SetSecurityGroups: the groups that it has then.
 pub fn set_security_groups(request: &pb::SetSecurityGroupsRequest, view: &State) -> Accepted<Vec<String>> {
-    let balancer = balancer(request.load_balancer_arn(), view)?;
+    let mut balancer = balancer(request.load_balancer_arn(), view)?.clone();
+    let enforce = request.enforce_security_group_inbound_rules_on_private_link_traffic();
+    check_choice("PrivateLink enforcement", enforce, &["on", "off"], &[])?;
+    if !enforce.is_empty() {
+        let mut spec = balancer.spec.to_owned_message();
+        spec.enforce_security_group_inbound_rules_on_private_link_traffic = Some(enforce.to_owned());
+        balancer.spec = Wire::new(spec);
+    }
+    replace_security_groups(&balancer, request, view)
+}
+
+fn replace_security_groups(
+    balancer: &LoadBalancer,
+    request: &pb::SetSecurityGroupsRequest,
+    view: &State,
+) -> Accepted<Vec<String>> {
     let groups = security_groups(&request.security_groups, view)?;
     let spec = pb::LoadBalancer { security_groups: groups.clone(), ..balancer.spec.to_owned_message() };
-    Ok((groups, put(LoadBalancer { spec: Wire::new(spec), ..next(balancer) })))
+    Ok((groups, put(LoadBalancer { spec: Wire::new(in_vpc(spec, view)?), ..next(balancer) })))
 }
 
 /// SetIpAddressType, to the one that there is.
 pub fn set_address_type(request: &pb::SetIpAddressTypeRequest, view: &State) -> Result<(), ApiError> {
     balancer(request.load_balancer_arn(), view)?;
     check_address_type(request.ip_address_type())
+}
+
+/// DescribeCapacityReservation. No capacity is ever reserved.
+pub fn capacity_reservation(
+    request: &pb::DescribeCapacityReservationRequest,
+    view: &State,
+) -> Result<(), ApiError> {
+    balancer(request.load_balancer_arn(), view).map(drop)
 }
 
 /// DescribeAccountLimits.

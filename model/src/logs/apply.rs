@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
-use crate::logs::LogGroup;
+use crate::logs::{LogGroup, SetPolicy};
 
 pub(crate) fn put(context: &mut Context<'_>, group: &LogGroup) -> Reply {
     let current = context.state.log_groups.get(&group.name).map_or(0, |known| known.generation);
@@ -19,8 +19,22 @@ pub(crate) fn delete(context: &mut Context<'_>, name: &str, id: u64) -> Reply {
     match context.state.log_groups.get(name) {
         Some(group) if group.id == id => {
             context.state.log_groups.remove(name);
+            context.state.log_policies.remove(&context.state.scope.log_group(name));
             APPLIED
         }
         _ => Err(gone("log group", name)),
     }
+}
+
+pub(crate) fn set_policy(context: &mut Context<'_>, change: &SetPolicy) -> Reply {
+    let policies = &mut context.state.log_policies;
+    let current = policies.get(&change.key).map_or(0, |known| known.generation);
+    if change.seen != current {
+        return Err(Rejection::Stale { seen: change.seen, current });
+    }
+    match &change.policy {
+        Some(policy) => policies.insert(change.key.clone(), Arc::new(policy.clone())),
+        None => policies.remove(&change.key),
+    };
+    APPLIED
 }

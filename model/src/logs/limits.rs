@@ -20,3 +20,9 @@ pub const FILTER_PATTERN_LENGTH: usize = 1_024;
 
 /// Parentheses of a filter pattern within each other; deeper ones are refused.
 pub const FILTER_PATTERN_DEPTH: usize = 32;
+
+/// Metric filters of a log group; one more is rejected. Source: CloudWatch Logs quotas.
+pub const METRIC_FILTERS_PER_GROUP: usize = 100;
+
+/// Resource policies of a region that belong to no log group; one more is rejected. AWS allows 10, which CDK stacks soon use up.
+pub const RESOURCE_POLICIES: usize = 1_000;

@@ -8,6 +8,10 @@
 //!
 //! Source: CloudWatch Logs user guide, "Filter pattern syntax".
 
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
 use crate::logs::limits::FILTER_PATTERN_LENGTH;
 
 mod columns;
@@ -30,6 +34,24 @@ enum Kind {
     Terms(Terms),
     Json(Condition),
     Columns(Columns),
+}
+
+/// Names a value in the messages that a pattern matches: `$.user.id` in JSON, or the column `$status`.
+#[derive(Clone, Debug)]
+pub struct Selector(Selected);
+
+#[derive(Clone, Debug)]
+enum Selected {
+    Json(Vec<json::Step>),
+    Column(String),
+}
+
+/// The values of a message that matched.
+#[derive(Debug, Default)]
+pub struct Fields {
+    document: Value,
+    /// By `$name`, or by `$position` for columns that the pattern does not name.
+    pub columns: BTreeMap<String, String>,
 }
 
 /// Why a text is no pattern.
@@ -75,6 +97,55 @@ impl Pattern {
                 serde_json::from_str(message).is_ok_and(|document| condition.holds(&document))
             }
             Kind::Columns(columns) => columns.matches(message),
+        }
+    }
+
+    /// The values of the message, if it matches.
+    pub fn extract(&self, message: &str) -> Option<Fields> {
+        match &self.0 {
+            Kind::Terms(terms) => terms.matches(message).then(Fields::default),
+            Kind::Json(condition) => {
+                let document =
+                    serde_json::from_str(message).ok().filter(|document| condition.holds(document))?;
+                Some(Fields { document, ..Fields::default() })
+            }
+            Kind::Columns(columns) => columns
+                .matches(message)
+                .then(|| Fields { columns: columns.values(message), ..Fields::default() }),
+        }
+    }
+
+    /// Reads a selector. `None` if it can name nothing in the messages that this pattern matches.
+    pub fn selector(&self, text: &str) -> Option<Selector> {
+        let name = text.strip_prefix('$')?;
+        match &self.0 {
+            Kind::Terms(_) => None,
+            Kind::Json(_) => {
+                let mut scanner = Scanner::new(name);
+                let steps = json::steps(&mut scanner).ok().filter(|steps| !steps.is_empty())?;
+                scanner.finish().is_ok().then_some(Selector(Selected::Json(steps)))
+            }
+            Kind::Columns(columns) => columns.has(name).then(|| Selector(Selected::Column(text.to_owned()))),
+        }
+    }
+}
+
+// === impl Fields ===
+
+impl Fields {
+    /// A value as text. `None` if it is absent, null, an array or an object.
+    pub fn get(&self, selector: &Selector) -> Option<String> {
+        match &selector.0 {
+            Selected::Column(name) => self.columns.get(name).cloned(),
+            Selected::Json(steps) => {
+                let mut found = Vec::new();
+                json::find(&self.document, steps, &mut found);
+                match found.first()? {
+                    Value::String(text) => Some(text.clone()),
+                    scalar @ (Value::Number(_) | Value::Bool(_)) => Some(scalar.to_string()),
+                    Value::Null | Value::Array(_) | Value::Object(_) => None,
+                }
+            }
         }
     }
 }

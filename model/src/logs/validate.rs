@@ -16,6 +16,8 @@ use crate::state::State;
 use crate::validate::{Accepted, Admission, Listed};
 
 pub mod event;
+pub mod metric_filter;
+pub mod policy;
 pub mod tail;
 
 /// Source: CloudWatch Logs API, `logGroupName` and `logStreamName`.
@@ -158,9 +160,13 @@ pub fn delete_retention(request: &pb::DeleteRetentionPolicyRequest, view: &State
 
 /// TagResource.
 pub fn tag(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
-    check_tags(&request.tags)?;
-    let group = tagged(request.resource_arn(), view)?;
-    let tags = tag::update(&group.tags, request.tags.clone(), &[], |count| {
+    change_tags(tagged(request.resource_arn(), view)?, &request.tags, &[])
+}
+
+/// Adds and removes tags. TagLogGroup and UntagLogGroup find the group by its name.
+pub fn change_tags(group: &LogGroup, add: &BTreeMap<String, String>, remove: &[String]) -> Accepted<()> {
+    check_tags(add)?;
+    let tags = tag::update(&group.tags, add.clone(), remove, |count| {
         let text = format!("A resource can have at most {TAGS_PER_RESOURCE} tags, got {count}.");
         ApiError::invalid(text)
     })?;
@@ -169,8 +175,7 @@ pub fn tag(request: &pb::TagResourceRequest, view: &State) -> Accepted<()> {
 
 /// UntagResource.
 pub fn untag(request: &pb::UntagResourceRequest, view: &State) -> Accepted<()> {
-    let group = tagged(request.resource_arn(), view)?;
-    Ok(((), changed(group, |group| group.tags.retain(|key, _| !request.tag_keys.contains(key)))))
+    change_tags(tagged(request.resource_arn(), view)?, &BTreeMap::new(), &request.tag_keys)
 }
 
 /// ListTagsForResource.

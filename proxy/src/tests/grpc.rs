@@ -58,6 +58,7 @@ fn table(port: u16, target: SocketAddr, certificate: wire::Certificate) -> wire:
         has_tls12: true,
         has_tls13: true,
         has_http2: true,
+        ..wire::Tls::default()
     };
     let shares = vec![wire::Share { target_group: "calls".to_owned(), weight: 1 }];
     let listener = wire::Listener { port: port.into(), shares, tls: Some(tls), ..wire::Listener::default() };

@@ -28,8 +28,12 @@ use crate::transport::timeout::{Pace, Watched};
 /// A TLS server with two streams per connection. It never responds to `/wait`, sends 20 MB for `/large`, and otherwise echoes the URI.
 fn server() -> Server {
     Server::raw(|stream, requests| {
-        let settings =
-            wire::Tls { certificates: vec!["a".into()], has_tls13: true, has_http2: true, has_tls12: false };
+        let settings = wire::Tls {
+            certificates: vec!["a".into()],
+            has_tls13: true,
+            has_http2: true,
+            ..wire::Tls::default()
+        };
         let secure = Secure::new(&settings, &[made("a", &["a.test"])], true, None).unwrap();
         let service = service_fn(|request: Request<Incoming>| {
             requests.fetch_add(1, Ordering::SeqCst);

@@ -75,6 +75,8 @@ impl Secure {
         if speaks_http {
             let spoken = [HTTP2, HTTP1, HTTP10].into_iter().skip(usize::from(!told.has_http2));
             config.alpn_protocols = spoken.map(<[u8]>::to_vec).collect();
+        } else {
+            config.alpn_protocols = told.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         }
         if let Ok(ticketer) = Ticketer::new() {
             config.ticketer = ticketer;

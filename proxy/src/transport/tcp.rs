@@ -26,6 +26,7 @@ use crate::balancing::routes::Listener;
 use crate::balancing::target::{Busy, Target, Way};
 use crate::http::rule::Action;
 use crate::limits;
+use crate::tls::server::HTTP2;
 use crate::tls::upstream;
 use crate::traffic::Traffic;
 use crate::transport::keepalive::{Activity, Idle};
@@ -56,7 +57,7 @@ pub(crate) async fn serve(
             if listener.is_secure {
                 return Err(io::Error::other("the listener has no usable certificate"));
             }
-            let (target, _busy) = connect(traffic, (at, peer)).await?;
+            let (target, _busy) = connect(traffic, (at, peer), Protocol::Tcp).await?;
             let idle = Idle::new(idle_timeout, activity);
             return match target {
                 Outward::Plain(target) => splice(Socket::new(client, None)?, target, idle).await,
@@ -66,7 +67,10 @@ pub(crate) async fn serve(
         let (client, _) = secure.accept(client).await.inspect_err(|_| {
             listener.counters.tls_errors.inc();
         })?;
-        let (target, _busy) = connect(traffic, (at, peer)).await?;
+        // A TLS target has to learn that the client was promised HTTP/2.
+        let is_http2 = client.get_ref().1.alpn_protocol() == Some(HTTP2);
+        let protocol = if is_http2 { Protocol::Http2 } else { Protocol::Tcp };
+        let (target, _busy) = connect(traffic, (at, peer), protocol).await?;
         let idle = Idle::new(idle_timeout, activity);
         match target {
             Outward::Plain(target) => copy(client, target, idle).await,
@@ -91,7 +95,11 @@ pub(crate) async fn copy(client: impl End, target: impl End, mut idle: Idle) -> 
 }
 
 /// A connection to the target of a client, which is told of it where that is wanted.
-async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> io::Result<(Outward, Busy)> {
+async fn connect(
+    traffic: &Traffic,
+    (at, peer): (SocketAddrV4, SocketAddr),
+    protocol: Protocol,
+) -> io::Result<(Outward, Busy)> {
     let mut tried = Vec::new();
     for _ in 0..limits::ATTEMPTS {
         let routes = traffic.routes();
@@ -134,7 +142,7 @@ async fn connect(traffic: &Traffic, (at, peer): (SocketAddrV4, SocketAddr)) -> i
         if matches!(target.way, Way::Plain) {
             return Ok((Outward::Plain(stream), busy));
         }
-        match upstream::secure(stream, target.address, Protocol::Tcp).await {
+        match upstream::secure(stream, target.address, protocol).await {
             Ok(stream) => return Ok((Outward::Secure(Box::new(stream)), busy)),
             Err(_) => tried.push(target.address),
         }

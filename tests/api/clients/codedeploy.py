@@ -75,9 +75,36 @@ assert weights() == {groups[0]: 0, groups[1]: 100}, weights()
 [service] = ecs.describe_services(services=["coded"])["services"]
 assert service["taskDefinition"].endswith("coded:2") and "advancedConfiguration" not in service["loadBalancers"][0], service
 
+# What ecspresso and Cloud Custodian read.
+[first] = deploy.list_deployments(applicationName=app)["deployments"]
+assert [one["applicationName"] for one in deploy.batch_get_applications(applicationNames=[app, "none"])["applicationsInfo"]] == [app]
+[read] = deploy.batch_get_deployment_groups(applicationName=app, deploymentGroupNames=[group])["deploymentGroupsInfo"]
+assert read["lastAttemptedDeployment"]["deploymentId"] == read["lastSuccessfulDeployment"]["deploymentId"] == first, read
+assert [one["status"] for one in deploy.batch_get_deployments(deploymentIds=[first])["deploymentsInfo"]] == ["Succeeded"]
+assert deploy.list_deployment_targets(deploymentId=first)["targetIds"] == ["default:coded"]
+refused("DeploymentTargetDoesNotExistException", deploy.get_deployment_target, deploymentId=first, targetId="default:other")
+[target] = deploy.batch_get_deployment_targets(deploymentId=first, targetIds=["default:coded"])["deploymentTargets"]
+assert {event["status"] for event in target["ecsTarget"]["lifecycleEvents"]} == {"Succeeded"}, target
+[primary] = [one for one in service["taskSets"] if one["status"] == "PRIMARY"]
+assert (primary["externalId"], primary["loadBalancers"][0]["targetGroupArn"]) == (first, groups[1]), primary
+
+# Deployment configurations.
+canary = {"type": "TimeBasedCanary", "timeBasedCanary": {"canaryPercentage": 25, "canaryInterval": 5}}
+config = {"deploymentConfigName": "quarter", "computePlatform": "ECS", "trafficRoutingConfig": canary}
+refused("InvalidTrafficRoutingConfigurationException", deploy.create_deployment_config, **config | {"trafficRoutingConfig": {"type": "TimeBasedLinear"}})
+refused("InvalidComputePlatformException", deploy.create_deployment_config, **config | {"computePlatform": "ESC"})
+deploy.create_deployment_config(**config)
+refused("DeploymentConfigAlreadyExistsException", deploy.create_deployment_config, **config)
+assert deploy.get_deployment_config(deploymentConfigName="quarter")["deploymentConfigInfo"].items() >= config.items()
+assert {"quarter", "CodeDeployDefault.ECSAllAtOnce"} < set(deploy.list_deployment_configs()["deploymentConfigsList"])
+predefined = deploy.get_deployment_config(deploymentConfigName="CodeDeployDefault.ECSLinear10PercentEvery3Minutes")["deploymentConfigInfo"]
+assert predefined["trafficRoutingConfig"] == {"type": "TimeBasedLinear", "timeBasedLinear": {"linearPercentage": 10, "linearInterval": 3}}
+refused("InvalidOperationException", deploy.delete_deployment_config, deploymentConfigName="CodeDeployDefault.ECSAllAtOnce")
+
 # A canary that waits to be told, and is stopped.
 ready = {"deploymentReadyOption": {"actionOnTimeout": "STOP_DEPLOYMENT", "waitTimeInMinutes": 5}}
-deploy.update_deployment_group(applicationName=app, currentDeploymentGroupName=group, deploymentConfigName="CodeDeployDefault.ECSCanary10Percent5Minutes", blueGreenDeploymentConfiguration=ready)
+deploy.update_deployment_group(applicationName=app, currentDeploymentGroupName=group, deploymentConfigName="quarter", blueGreenDeploymentConfiguration=ready)
+refused("DeploymentConfigInUseException", deploy.delete_deployment_config, deploymentConfigName="quarter")
 appspec["Resources"][0]["coded"]["Properties"]["TaskDefinition"] = "coded:1"
 revision = {"revisionType": "AppSpecContent", "appSpecContent": {"content": json.dumps(appspec)}}
 wrong = {"revisionType": "AppSpecContent", "appSpecContent": {"content": "version: 0.0\nResources: []"}}
@@ -92,7 +119,10 @@ def status():
 until("it waits", lambda: status() == "Ready")
 assert weights()[groups[1]] == 100, weights()
 deploy.continue_deployment(deploymentId=id, deploymentWaitType="READY_WAIT")
-until("some get it", lambda: weights() == {groups[0]: 10, groups[1]: 90})
+until("some get it", lambda: weights() == {groups[0]: 25, groups[1]: 75})
+target = deploy.get_deployment_target(deploymentId=id, targetId="default:coded")["deploymentTarget"]["ecsTarget"]
+sets = {one["taskSetLabel"]: (one["status"], one["trafficWeight"], one["targetGroup"]["name"]) for one in target["taskSetsInfo"]}
+assert sets == {"Green": ("ACTIVE", 25, "blue"), "Blue": ("PRIMARY", 75, "green")}, target
 assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"])["deployments"] == [id]
 assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"], createTimeRange={"start": "2020-01-01"})["deployments"] == [id]
 assert deploy.list_deployments(applicationName=app, includeOnlyStatuses=["InProgress"], createTimeRange={"end": "2020-01-01"})["deployments"] == []
@@ -117,7 +147,33 @@ assert ecs.describe_services(services=["coded"])["services"][0]["taskDefinition"
 s3.delete_object(Bucket="releases", Key="appspec.yaml")
 refused("InvalidRevisionException", deploy.create_deployment, **from_s3)
 
+deploy.update_application(applicationName=app, newApplicationName="renamed")
+app = "renamed"
+assert deploy.get_deployment_group(applicationName=app, deploymentGroupName=group)["deploymentGroupInfo"]["lastAttemptedDeployment"]["deploymentId"] == id
 deploy.delete_deployment_group(applicationName=app, deploymentGroupName=group)
+deploy.delete_deployment_config(deploymentConfigName="quarter")
 refused("DeploymentGroupDoesNotExistException", deploy.get_deployment_group, applicationName=app, deploymentGroupName=group)
 deploy.delete_application(applicationName=app)
 ecs.delete_service(service="coded", force=True)
+
+# An AppSpec file can change the network and the capacity providers.
+subnets = [client("ec2").describe_subnets()["Subnets"][0]["SubnetId"]]
+ecs.put_cluster_capacity_providers(cluster="default", capacityProviders=["FARGATE"], defaultCapacityProviderStrategy=[])
+ecs.register_task_definition(**definition(1) | {"family": "far"}, networkMode="awsvpc", requiresCompatibilities=["FARGATE"], cpu="256", memory="512")
+one, _ = (elb.create_target_group(Name=name, Protocol="HTTP", Port=80, TargetType="ip")["TargetGroups"][0]["TargetGroupArn"] for name in ["one", "two"])
+listener = elb.create_listener(LoadBalancerArn=balancer, Protocol="HTTP", Port=8091, DefaultActions=[{"Type": "forward", "TargetGroupArn": one}])["Listeners"][0]["ListenerArn"]
+placed = {"launchType": "FARGATE", "networkConfiguration": {"awsvpcConfiguration": {"subnets": subnets}}}
+ecs.create_service(serviceName="far", taskDefinition="far", desiredCount=0, loadBalancers=[behind[0] | {"targetGroupArn": one}], deploymentController={"type": "CODE_DEPLOY"}, **placed)
+deploy.create_application(applicationName="far", computePlatform="ECS")
+pair = {"targetGroups": [{"name": "one"}, {"name": "two"}], "prodTrafficRoute": {"listenerArns": [listener]}}
+far = {"ecsServices": [{"clusterName": "default", "serviceName": "far"}], "loadBalancerInfo": {"targetGroupPairInfoList": [pair]}}
+deploy.create_deployment_group(applicationName="far", deploymentGroupName="far", **asked | far)
+appspec["Resources"][0]["coded"]["Properties"] |= {
+    "TaskDefinition": "far",
+    "NetworkConfiguration": {"AwsvpcConfiguration": {"Subnets": subnets, "AssignPublicIp": "ENABLED"}},
+    "CapacityProviderStrategy": [{"CapacityProvider": "FARGATE", "Weight": 2}],
+}
+deploy.create_deployment(applicationName="far", deploymentGroupName="far", revision={"revisionType": "AppSpecContent", "appSpecContent": {"content": json.dumps(appspec)}})
+[service] = ecs.describe_services(services=["far"])["services"]
+assert service["networkConfiguration"]["awsvpcConfiguration"]["assignPublicIp"] == "ENABLED", service
+assert [(one["capacityProvider"], one["weight"]) for one in service["capacityProviderStrategy"]] == [("FARGATE", 2)], service

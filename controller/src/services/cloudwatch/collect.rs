@@ -24,6 +24,7 @@ mod groups;
 mod insights;
 mod load_balancers;
 mod points;
+mod rules;
 mod service_connect;
 mod usage;
 
@@ -37,6 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Seen {
     current: Minute,
     counted: Counted,
+    invocations: rules::Invocations,
 }
 
 /// Looks for as long as this is polled; on a controller that does not lead nothing comes of it.
@@ -106,11 +108,13 @@ impl Seen {
             self.counted.tell(&mut points, region, reports);
         }
         self.counted.retain(reports);
+        self.invocations.tell(&mut points, view);
         Some(points.all)
     }
 
     pub(crate) fn look(&mut self, view: &State, samples: &Samples, reports: &[traffic::Report]) {
         self.counted.meet(reports);
+        self.invocations.meet(view);
         view.every_region().for_each(|region| self.current.look(region, samples));
     }
 }

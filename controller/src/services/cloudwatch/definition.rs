@@ -16,7 +16,11 @@ pub(crate) static SERVICE: Definition = Definition {
         is_global: false,
     }),
     is_throttled: false,
-    routes: routes![pb::alarms_server::AlarmsServer, pb::metrics_server::MetricsServer],
+    routes: routes![
+        pb::alarms_server::AlarmsServer,
+        pb::dashboards_server::DashboardsServer,
+        pb::metrics_server::MetricsServer
+    ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_alarms],
 };
@@ -43,4 +47,8 @@ request_scope! {
     TagResourceRequest,
     UntagResourceRequest,
     ListTagsForResourceRequest,
+    PutDashboardRequest,
+    GetDashboardRequest,
+    ListDashboardsRequest,
+    DeleteDashboardsRequest,
 }

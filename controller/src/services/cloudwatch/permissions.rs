@@ -1,5 +1,6 @@
 //! What each operation of CloudWatch needs of its caller.
 
+use berth_model::cloudwatch::dashboard;
 use berth_model::cloudwatch::validate::alarm::tags_of;
 use berth_model::state::State;
 use berth_proto::cloudwatch::v1 as pb;
@@ -14,11 +15,13 @@ pub(super) fn declare(operations: &mut Operations) {
         "GetMetricStatistics",
         "DescribeAlarmsForMetric",
         "ListAlarmMuteRules",
+        "ListDashboards",
     ]);
     declare!(operations, PutMetricDataRequest, |request, needs| {
         needs.key("cloudwatch:namespace", request.namespace());
     });
     alarms(operations);
+    dashboards(operations);
     declare!(operations, PutAlarmMuteRuleRequest, |request, needs| {
         let view = needs.view;
         request_tags(&request.tags, needs);
@@ -72,6 +75,22 @@ fn alarms(operations: &mut Operations) {
             needs.on_each(&request.alarm_names, |name| alarm(name, view));
         }
     );
+}
+
+fn dashboards(operations: &mut Operations) {
+    fn named(name: &str, view: &State) -> Resource {
+        tagged(&dashboard::arn(name, view.scope()), view)
+    }
+    declare!(operations, PutDashboardRequest, |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(named(request.dashboard_name(), needs.view));
+    });
+    declare!(operations, GetDashboardRequest, |request, needs| needs
+        .on(named(request.dashboard_name(), needs.view)));
+    declare!(operations, DeleteDashboardsRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.dashboard_names, |name| named(name, view));
+    });
 }
 
 fn alarm(name: &str, view: &State) -> Resource {

@@ -16,6 +16,7 @@ pub(crate) static SERVICE: Definition = Definition {
     }),
     is_throttled: true,
     routes: routes![
+        pb::deployment_configs_server::DeploymentConfigsServer,
         pb::deployment_groups_server::DeploymentGroupsServer,
         pb::deployments_server::DeploymentsServer
     ],
@@ -42,4 +43,15 @@ request_scope! {
     ListDeploymentsRequest,
     StopDeploymentRequest,
     ContinueDeploymentRequest,
+    UpdateApplicationRequest,
+    BatchGetApplicationsRequest,
+    BatchGetDeploymentGroupsRequest,
+    BatchGetDeploymentsRequest,
+    ListDeploymentTargetsRequest,
+    GetDeploymentTargetRequest,
+    BatchGetDeploymentTargetsRequest,
+    CreateDeploymentConfigRequest,
+    GetDeploymentConfigRequest,
+    ListDeploymentConfigsRequest,
+    DeleteDeploymentConfigRequest,
 }

@@ -8,7 +8,23 @@ use crate::api::authorization::{Needs, Operations, Resource, declare, resources}
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("codedeploy");
-    operations.any_resource(&["ListApplications"]);
+    operations.any_resource(&["ListApplications", "ListDeploymentConfigs"]);
+    declare!(
+        operations,
+        CreateDeploymentConfigRequest | GetDeploymentConfigRequest | DeleteDeploymentConfigRequest,
+        |request, needs| {
+            let name = request.deployment_config_name();
+            needs.on(Resource::new(needs.view.scope().codedeploy(&format!("deploymentconfig:{name}"))));
+        }
+    );
+    declare!(operations, UpdateApplicationRequest, |request, needs| {
+        let view = needs.view;
+        needs.on(application(request.application_name(), view));
+        if let Some(name) = &request.new_application_name {
+            needs.on(application(name, view));
+        }
+    });
+    batches(operations);
     declare!(operations, CreateApplicationRequest, |request, needs| {
         request_tags(&request.tags, needs);
         needs.on(application(request.application_name(), needs.view));
@@ -71,7 +87,12 @@ fn deployments(operations: &mut Operations) {
     });
     declare!(
         operations,
-        GetDeploymentRequest | StopDeploymentRequest | ContinueDeploymentRequest,
+        GetDeploymentRequest
+            | StopDeploymentRequest
+            | ContinueDeploymentRequest
+            | ListDeploymentTargetsRequest
+            | GetDeploymentTargetRequest
+            | BatchGetDeploymentTargetsRequest,
         |request, needs| {
             if let Ok(found) = deployment::find(request.deployment_id(), needs.view) {
                 needs.on(group(
@@ -82,6 +103,23 @@ fn deployments(operations: &mut Operations) {
             }
         }
     );
+}
+
+fn batches(operations: &mut Operations) {
+    declare!(operations, BatchGetApplicationsRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.application_names, |name| application(name, view));
+    });
+    declare!(operations, BatchGetDeploymentGroupsRequest, |request, needs| {
+        let view = needs.view;
+        needs.on_each(&request.deployment_group_names, |name| group(request.application_name(), name, view));
+    });
+    declare!(operations, BatchGetDeploymentsRequest, |request, needs| {
+        let view = needs.view;
+        for found in request.deployment_ids.iter().filter_map(|id| deployment::find(id, view).ok()) {
+            needs.on(group(found.spec.application_name(), found.spec.deployment_group_name(), view));
+        }
+    });
 }
 
 /// A group lets its users deploy to a service. The service role has no effect, so the caller must hold that right.

@@ -46,6 +46,7 @@ request_scope! {
     SetSecurityGroupsRequest,
     SetIpAddressTypeRequest,
     DescribeAccountLimitsRequest,
+    DescribeCapacityReservationRequest,
     DescribeListenerAttributesRequest,
     ModifyListenerAttributesRequest,
     ModifyTargetGroupRequest,

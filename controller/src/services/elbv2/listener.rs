@@ -132,6 +132,10 @@ fn shown(balancer: &LoadBalancer, listener: &Listener, view: &State) -> pb::List
         load_balancer_arn: Some(balancer.arn(view.scope())),
         port: Some(listener.port.into()),
         default_actions: action::shown(&listener.spec.default_actions),
+        mutual_authentication: (listener.spec.protocol() == "HTTPS").then(|| pb::MutualAuthentication {
+            mode: Some("off".to_owned()),
+            ..pb::MutualAuthentication::default()
+        }),
         ..listener.spec.to_owned_message()
     }
 }

@@ -10,6 +10,7 @@ pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("elasticloadbalancing");
     operations.any_resource(&[
         "DescribeAccountLimits",
+        "DescribeCapacityReservation",
         "DescribeListenerAttributes",
         "DescribeListenerCertificates",
         "DescribeListeners",

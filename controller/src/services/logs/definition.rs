@@ -15,7 +15,11 @@ pub(crate) static SERVICE: Definition = Definition {
         is_global: false,
     }),
     is_throttled: true,
-    routes: routes![pb::logs_server::LogsServer],
+    routes: routes![
+        pb::logs_server::LogsServer,
+        pb::metric_filters_server::MetricFiltersServer,
+        pb::resource_policies_server::ResourcePoliciesServer
+    ],
     permissions: super::permissions::declare,
     reconcilers: &[],
 };
@@ -31,4 +35,14 @@ request_scope! {
     TagResourceRequest,
     UntagResourceRequest,
     ListTagsForResourceRequest,
+    TagLogGroupRequest,
+    UntagLogGroupRequest,
+    ListTagsLogGroupRequest,
+    PutMetricFilterRequest,
+    DescribeMetricFiltersRequest,
+    DeleteMetricFilterRequest,
+    TestMetricFilterRequest,
+    PutResourcePolicyRequest,
+    DescribeResourcePoliciesRequest,
+    DeleteResourcePolicyRequest,
 }

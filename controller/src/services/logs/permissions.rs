@@ -8,6 +8,30 @@ use crate::api::authorization::{Operations, Resource, declare, resources};
 
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("logs");
+    operations.any_resource(&[
+        "TestMetricFilter",
+        "PutResourcePolicy",
+        "DescribeResourcePolicies",
+        "DeleteResourcePolicy",
+    ]);
+    declare!(
+        operations,
+        PutMetricFilterRequest
+            | DescribeMetricFiltersRequest
+            | DeleteMetricFilterRequest
+            | ListTagsLogGroupRequest,
+        |request, needs| {
+            needs.on(stream(request.log_group_name(), "", needs.view));
+        }
+    );
+    declare!(operations, TagLogGroupRequest, |request, needs| {
+        needs.request_tags(&request.tags);
+        needs.on(stream(request.log_group_name(), "", needs.view));
+    });
+    declare!(operations, UntagLogGroupRequest, |request, needs| {
+        needs.tag_keys(&request.tags);
+        needs.on(stream(request.log_group_name(), "", needs.view));
+    });
     declare!(operations, DescribeLogGroupsRequest, |_, needs| needs.on(stream("", "", needs.view)));
     declare!(operations, CreateLogGroupRequest, |request, needs| {
         needs.request_tags(&request.tags);

@@ -7,6 +7,7 @@ use berth_proto::cloudwatch::v1 as pb;
 
 use super::mute::put_rule;
 use super::{check_names, check_unit, combination, invalid, missing, tags};
+use crate::cloudwatch::dashboard::{self, Dashboard};
 use crate::cloudwatch::evaluate::{AlarmState, Comparison, Missing, Need};
 use crate::cloudwatch::limits::ALARMS;
 use crate::cloudwatch::metric::{Metric, NoStatistic, Statistic};
@@ -184,10 +185,6 @@ fn put_alarm(alarm: Alarm) -> Command {
 fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiError> {
     let window = request.evaluation_window.as_ref();
     let asked = [
-        (
-            !matches!(request.evaluate_low_sample_count_percentile(), "" | "evaluate"),
-            "An EvaluateLowSampleCountPercentile other than evaluate",
-        ),
         (request.threshold_metric_id.is_some(), "ThresholdMetricId"),
         (window.is_some_and(|window| window.wall_clock_window.is_some()), "A WallClockWindow"),
         (request.warm_up_configuration.is_some(), "WarmUpConfiguration"),
@@ -202,7 +199,8 @@ fn refuse_unsupported(request: &pb::PutMetricAlarmRequest) -> Result<(), ApiErro
 }
 
 fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
-    let (of, period) = if request.metrics.is_empty() { metric(request)? } else { math(request)? };
+    let (of, period_s) = if request.metrics.is_empty() { metric(request)? } else { math(request)? };
+    let period = query::period(period_s).map_err(invalid)?;
     let count = |name: &str, given: Option<i32>| {
         given
             .map(|given| {
@@ -217,13 +215,16 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
     if breaching > of_count {
         return Err(invalid("DatapointsToAlarm can not be more than EvaluationPeriods."));
     }
-    let seconds = i64::try_from(period.as_secs()).unwrap_or(i64::MAX);
+    let seconds = i64::from(period_s);
     let longest = if seconds >= 3_600 { 7 * DAY_S } else { DAY_S };
     if seconds.saturating_mul(i64::from(of_count)) > longest {
         return Err(combination(
             "Metrics cannot be checked across more than a day (EvaluationPeriods * Period must be <= \
              86400), or more than a week with periods of an hour or more.",
         ));
+    }
+    if !["", "evaluate", "ignore"].contains(&request.evaluate_low_sample_count_percentile()) {
+        return Err(invalid("EvaluateLowSampleCountPercentile must be evaluate or ignore."));
     }
     let operator = request.comparison_operator();
     let comparison = Comparison::parse(operator).ok_or_else(|| {
@@ -240,10 +241,13 @@ fn watch(request: &pb::PutMetricAlarmRequest) -> Result<Watch, ApiError> {
         .threshold
         .filter(|threshold| threshold.is_finite())
         .ok_or_else(|| super::missing("Threshold"))?;
-    Ok(Watch { of, period, need: Need { breaching, of: of_count }, threshold, comparison, missing })
+    // There is one data point a minute, so shorter periods become the minutes that they span.
+    let per_minute = (60 / period_s.unsigned_abs()).max(1);
+    let need = Need { breaching: breaching.div_ceil(per_minute), of: of_count.div_ceil(per_minute) };
+    Ok(Watch { of, period, need, threshold, comparison, missing })
 }
 
-fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiError> {
+fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError> {
     check_names(request.namespace(), request.metric_name(), &request.dimensions)?;
     check_unit(request.unit())?;
     let given = match (request.statistic.as_deref(), request.extended_statistic.as_deref()) {
@@ -259,12 +263,12 @@ fn metric(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), Ap
             "Use ExtendedStatistic for percentiles and Statistic for other statistics: {given}."
         )));
     }
-    let period = query::period(request.period.ok_or_else(|| missing("Period"))?).map_err(invalid)?;
+    let period = request.period.ok_or_else(|| missing("Period"))?;
     let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
     Ok((Figures::Metric { metric, statistic, unit: request.unit().to_owned() }, period))
 }
 
-fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiError> {
+fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, i32), ApiError> {
     let is_given = request.metric_name.is_some()
         || request.namespace.is_some()
         || request.statistic.is_some()
@@ -289,7 +293,7 @@ fn math(request: &pb::PutMetricAlarmRequest) -> Result<(Figures, Duration), ApiE
         request.metrics.iter().filter_map(|query| query.metric_stat.as_ref()?.period.or(query.period));
     let seconds = periods.max().ok_or_else(|| invalid("Metrics must contain at least one metric."))?;
     let queries = request.metrics.iter().cloned().map(Wire::new).collect();
-    Ok((Figures::Math(queries), query::period(seconds).map_err(invalid)?))
+    Ok((Figures::Math(queries), seconds))
 }
 
 /// DeleteAlarms. Names that no alarm has are passed over.
@@ -377,21 +381,27 @@ pub fn change_tags(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) 
     let command = match known {
         Tagged::Alarm(known) => put_alarm(Alarm { tags: changed, ..next_of(known) }),
         Tagged::Mute(known) => put_rule(MuteRule { tags: changed, ..known.clone() }),
+        Tagged::Dashboard(known) => super::dashboard::store(Dashboard { tags: changed, ..known.clone() }),
     };
     Ok(((), command))
 }
 
-/// ListTagsForResource.
+/// ListTagsForResource. As on AWS, an alarm that does not exist has no tags.
 pub fn tags_of(arn: &str, view: &State) -> Result<Vec<pb::Tag>, ApiError> {
     let tag =
         |(key, value): (&String, &String)| pb::Tag { key: Some(key.clone()), value: Some(value.clone()) };
-    Ok(tagged(arn, view)?.tags().iter().map(tag).collect())
+    match tagged(arn, view) {
+        Ok(known) => Ok(known.tags().iter().map(tag).collect()),
+        Err(_) if arn.starts_with(&view.scope().alarm("")) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 /// What can have tags.
 enum Tagged<'a> {
     Alarm(&'a Alarm),
     Mute(&'a MuteRule),
+    Dashboard(&'a Dashboard),
 }
 
 impl Tagged<'_> {
@@ -399,6 +409,7 @@ impl Tagged<'_> {
         match self {
             Self::Alarm(alarm) => &alarm.tags,
             Self::Mute(rule) => &rule.tags,
+            Self::Dashboard(dashboard) => &dashboard.tags,
         }
     }
 }
@@ -406,7 +417,9 @@ impl Tagged<'_> {
 fn tagged<'a>(arn: &str, view: &'a State) -> Result<Tagged<'a>, ApiError> {
     let alarm = view.cloudwatch().alarms().find(|alarm| alarm.arn(view.scope()) == arn);
     let mute = || view.cloudwatch().mutes().find(|rule| rule.arn(view.scope()) == arn);
-    alarm.map(Tagged::Alarm).or_else(|| mute().map(Tagged::Mute)).ok_or_else(|| {
+    let dashboard = || view.cloudwatch().dashboard(arn.strip_prefix(&dashboard::arn("", view.scope()))?);
+    let found = alarm.map(Tagged::Alarm).or_else(|| mute().map(Tagged::Mute));
+    found.or_else(|| dashboard().map(Tagged::Dashboard)).ok_or_else(|| {
         ApiError::new(Exception::ResourceNotFound, format!("The resource {arn} can't be found."))
     })
 }

@@ -6,7 +6,7 @@ use berth_proto::cloudwatch::v1 as pb;
 
 use super::{check_names, combination, invalid, missing};
 use crate::cloudwatch::limits::{METRIC_QUERIES, POINTS_PER_REQUEST};
-use crate::cloudwatch::metric::{KEPT, Metric, Source, Statistic, floor, fold};
+use crate::cloudwatch::metric::{KEPT, Metric, Point, Source, Statistic, floor, fold};
 use crate::cloudwatch::page::{Cursor, Pages, Part, Scan};
 use crate::cloudwatch::query::{self, Range};
 use crate::cloudwatch::search::MOST;
@@ -25,7 +25,7 @@ fn range(
     let from = Timestamp::from_message(from.ok_or_else(|| missing("StartTime"))?);
     let until = Timestamp::from_message(until.ok_or_else(|| missing("EndTime"))?);
     if until <= from {
-        return Err(combination("The parameter StartTime must be less than the parameter EndTime."));
+        return Err(invalid("The parameter StartTime must be less than the parameter EndTime."));
     }
     Ok(Range { from, until, anchor: Timestamp::default() })
 }
@@ -123,18 +123,20 @@ pub fn statistics(
     }
     let metric = Metric::of(request.namespace(), request.metric_name(), &request.dimensions);
     let from = floor(range.from, period, range.anchor);
-    let percentiles = asked.iter().filter(|statistic| statistic.percent().is_some());
-    let percentiles: Vec<_> = percentiles
-        .map(|statistic| {
-            let series = query::series(&metric, (*statistic, request.unit()), period, source, range);
-            (statistic.to_string(), series)
-        })
-        .collect();
-    let points = fold(&source.points(&metric, request.unit(), from, range.until), period, range.anchor);
-    let datapoints = points.iter().map(|point| {
+    // Samples of different units are never added up.
+    let units =
+        if request.unit().is_empty() { source.units(&metric) } else { vec![request.unit().to_owned()] };
+    let mut percentiles = Vec::new();
+    for statistic in asked.iter().filter(|statistic| statistic.percent().is_some()) {
+        for unit in &units {
+            let series = query::series(&metric, (*statistic, unit), period, source, range);
+            percentiles.push((unit.as_str(), statistic.to_string(), series));
+        }
+    }
+    let datapoint = |point: &Point, unit: &str| {
         let figure = |statistic| asked.contains(&statistic).then(|| point.stats.get(statistic));
-        let extended =
-            percentiles.iter().filter_map(|(name, series)| Some((name.clone(), *series.get(&point.at)?)));
+        let extended = percentiles.iter().filter(|(of, ..)| *of == unit);
+        let extended = extended.filter_map(|(_, name, series)| Some((name.clone(), *series.get(&point.at)?)));
         pb::Datapoint {
             extended_statistics: extended.collect(),
             timestamp: Some(point.at.to_message()),
@@ -143,16 +145,20 @@ pub fn statistics(
             sum: figure(Statistic::Sum),
             minimum: figure(Statistic::Minimum),
             maximum: figure(Statistic::Maximum),
-            unit: Some(if request.unit().is_empty() { "None" } else { request.unit() }.to_owned()),
+            unit: Some(if unit.is_empty() { "None" } else { unit }.to_owned()),
         }
-    });
-    Ok(pb::GetMetricStatisticsResponse { label: Some(metric.name.clone()), datapoints: datapoints.collect() })
+    };
+    let mut datapoints = Vec::new();
+    for unit in &units {
+        let points = fold(&source.points(&metric, unit, from, range.until), period, range.anchor);
+        datapoints.extend(points.iter().map(|point| datapoint(point, unit)));
+    }
+    Ok(pb::GetMetricStatisticsResponse { label: Some(metric.name.clone()), datapoints })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cloudwatch::metric::Point;
 
     /// So many metrics, of which there are no figures.
     struct Silent(usize);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use berth_proto::cloudwatch::v1 as pb;
 
-use super::{check_names, check_unit, combination, cut, invalid, missing};
+use super::{bounds, check_names, check_unit, combination, invalid, missing};
 use crate::cloudwatch::metric::{Metric, Point, RESOLUTION, Source, Stats, floor};
 use crate::core::error::ApiError;
 use crate::core::page::{Order, Page};
@@ -13,6 +13,8 @@ use crate::core::time::Timestamp;
 /// Data of one call, and values of one datum.
 const MOST: usize = 1_000;
 const VALUES: usize = 150;
+/// Source: CloudWatch API, `ListMetrics`.
+const METRICS_PER_PAGE: usize = 500;
 /// How old data may be, and how far ahead.
 const OLDEST: Duration = Duration::from_secs(14 * 24 * 3_600);
 const NEWEST: Duration = Duration::from_secs(2 * 3_600);
@@ -35,6 +37,11 @@ pub struct Datum {
 /// Whether only Berth itself publishes to this namespace.
 pub fn is_built_in(namespace: &str) -> bool {
     OWN.iter().any(|own| namespace.starts_with(own))
+}
+
+/// Whether samples of this time are still, or already, stored.
+pub fn is_in_range(at: Timestamp, now: Timestamp) -> bool {
+    now.since(at) <= OLDEST && at.since(now) <= NEWEST
 }
 
 /// PutMetricData. One invalid item fails the whole call, unless the request has `keep_valid`: then the first error is
@@ -79,7 +86,7 @@ fn read(namespace: &str, datum: &pb::MetricDatum, now: Timestamp) -> Result<Datu
     check_names(namespace, datum.metric_name(), &datum.dimensions)?;
     check_unit(datum.unit())?;
     let at = datum.timestamp.as_ref().map_or(now, Timestamp::from_message);
-    if now.since(at) > OLDEST || at.since(now) > NEWEST {
+    if !is_in_range(at, now) {
         return Err(invalid(format!(
             "The Timestamp of {} is more than two weeks old, or more than two hours ahead.",
             datum.metric_name()
@@ -100,7 +107,8 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
     let name = datum.metric_name();
     let stats = match (datum.value, &datum.statistic_values, datum.values.as_slice()) {
         (Some(value), None, []) => Stats::of(value, 1.0),
-        (None, Some(set), []) => {
+        // CloudWatch accepts Values beside the statistics that sum them up.
+        (None, Some(set), _) => {
             Stats { count: set.sample_count(), sum: set.sum(), min: set.minimum(), max: set.maximum() }
         }
         (None, None, values @ [_, ..]) => {
@@ -116,7 +124,7 @@ fn stats(datum: &pb::MetricDatum) -> Result<Stats, ApiError> {
         (None, None, []) => return Err(missing("Value, StatisticValues or Values")),
         _ => {
             return Err(combination(format!(
-                "{name} must have exactly one of Value, StatisticValues and Values."
+                "{name} cannot have Value together with StatisticValues or Values."
             )));
         }
     };
@@ -148,7 +156,8 @@ pub fn list(request: &pb::ListMetricsRequest, source: &dyn Source) -> Result<Pag
         let dimensions = metric.dimensions.iter().map(|(name, value)| format!("\u{1}{name}\u{1}{value}"));
         format!("{}\u{1}{}{}", metric.namespace, metric.name, dimensions.collect::<String>())
     };
-    let page = cut(found, (request.next_token.as_deref(), None), Order::Ascending, key)?;
+    let page =
+        bounds(request.next_token.as_deref(), None, METRICS_PER_PAGE)?.cut(found, Order::Ascending, key);
     let items = page.items.iter().map(Metric::to_message).collect();
     Ok(Page { items, next_token: page.next_token })
 }

@@ -2,18 +2,21 @@
 //!
 //! Source: CodeDeploy user guide, "AppSpec file structure". Their keys are in any case.
 
-use berth_proto::ecs::v1::DeploymentLifecycleHookStage as Stage;
+use berth_proto::AwsName as _;
+use berth_proto::ecs::v1::{self as ecs, DeploymentLifecycleHookStage as Stage};
 use serde_json::{Map, Value};
 
 use crate::core::error::ApiError;
 
 /// What a file says.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub(super) struct AppSpec {
     pub(super) task_definition: String,
     pub(super) container: String,
     pub(super) port: i32,
     pub(super) platform_version: Option<String>,
+    pub(super) network: Option<ecs::NetworkConfiguration>,
+    pub(super) providers: Option<Vec<ecs::CapacityProviderStrategyItem>>,
     /// Who is asked, and when.
     pub(super) hooks: Vec<(Stage, String)>,
 }
@@ -35,12 +38,62 @@ fn wrong(text: impl std::fmt::Display) -> ApiError {
 }
 
 fn get<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
-    members.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+    // Tools that generate the file write null for what they omit.
+    members
+        .iter()
+        .find(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null())
+        .map(|(_, value)| value)
 }
 
 fn text(members: &Map<String, Value>, name: &str) -> Result<String, ApiError> {
     let found = get(members, name).and_then(Value::as_str).filter(|text| !text.is_empty());
     found.map(str::to_owned).ok_or_else(|| wrong(format_args!("{name} is missing")))
+}
+
+fn number(members: &Map<String, Value>, name: &str) -> Result<Option<i32>, ApiError> {
+    let parse = |value: &Value| {
+        let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
+        number
+            .and_then(|number| i32::try_from(number).ok())
+            .ok_or_else(|| wrong(format_args!("{name} must be a number")))
+    };
+    get(members, name).map(parse).transpose()
+}
+
+fn texts(members: &Map<String, Value>, name: &str) -> Result<Vec<String>, ApiError> {
+    let Some(list) = get(members, name) else { return Ok(Vec::new()) };
+    let texts =
+        list.as_array().and_then(|items| items.iter().map(|item| item.as_str().map(str::to_owned)).collect());
+    texts.ok_or_else(|| wrong(format_args!("{name} must be a list of strings")))
+}
+
+fn network(given: &Value) -> Result<ecs::NetworkConfiguration, ApiError> {
+    let awsvpc = given.as_object().and_then(|given| get(given, "AwsvpcConfiguration")?.as_object());
+    let awsvpc = awsvpc.ok_or_else(|| wrong("NetworkConfiguration needs an AwsvpcConfiguration"))?;
+    let public_ip = get(awsvpc, "AssignPublicIp").map(|value| {
+        let known = value.as_str().and_then(ecs::AssignPublicIp::from_aws_name);
+        known.map(i32::from).ok_or_else(|| wrong("AssignPublicIp must be ENABLED or DISABLED"))
+    });
+    Ok(ecs::NetworkConfiguration {
+        awsvpc_configuration: Some(ecs::AwsVpcConfiguration {
+            subnets: texts(awsvpc, "Subnets")?,
+            security_groups: texts(awsvpc, "SecurityGroups")?,
+            assign_public_ip: public_ip.transpose()?,
+        }),
+    })
+}
+
+fn providers(given: &Value) -> Result<Vec<ecs::CapacityProviderStrategyItem>, ApiError> {
+    let not_a_list = || wrong("CapacityProviderStrategy must be a list of objects");
+    let item = |item: &Value| {
+        let item = item.as_object().ok_or_else(not_a_list)?;
+        Ok(ecs::CapacityProviderStrategyItem {
+            capacity_provider: Some(text(item, "CapacityProvider")?),
+            weight: number(item, "Weight")?,
+            base: number(item, "Base")?,
+        })
+    };
+    given.as_array().ok_or_else(not_a_list)?.iter().map(item).collect()
 }
 
 /// Reads a file, as JSON.
@@ -61,14 +114,18 @@ pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
     let properties = get(resource, "Properties")
         .and_then(Value::as_object)
         .ok_or_else(|| wrong("Properties are missing"))?;
-    let known = ["taskdefinition", "loadbalancerinfo", "platformversion"];
+    let known = [
+        "taskdefinition",
+        "loadbalancerinfo",
+        "platformversion",
+        "networkconfiguration",
+        "capacityproviderstrategy",
+    ];
     if let Some(other) = properties.keys().find(|key| !known.contains(&key.to_lowercase().as_str())) {
-        return Err(super::unsupported(&format!("{other} in an AppSpec file")));
+        return Err(wrong(format_args!("{other} is not a property of a service")));
     }
     let behind = get(properties, "LoadBalancerInfo").and_then(Value::as_object);
     let behind = behind.ok_or_else(|| wrong("LoadBalancerInfo is missing"))?;
-    let port = get(behind, "ContainerPort");
-    let port = port.and_then(|port| port.as_i64().or_else(|| port.as_str()?.parse().ok()));
     let mut hooks = Vec::new();
     for hook in get(document, "Hooks").and_then(Value::as_array).into_iter().flatten() {
         for (event, function) in hook.as_object().into_iter().flatten() {
@@ -84,9 +141,9 @@ pub(super) fn parse(content: &str) -> Result<AppSpec, ApiError> {
     Ok(AppSpec {
         task_definition: text(properties, "TaskDefinition")?,
         container: text(behind, "ContainerName")?,
-        port: port
-            .and_then(|port| i32::try_from(port).ok())
-            .ok_or_else(|| wrong("ContainerPort is missing"))?,
+        port: number(behind, "ContainerPort")?.ok_or_else(|| wrong("ContainerPort is missing"))?,
+        network: get(properties, "NetworkConfiguration").map(network).transpose()?,
+        providers: get(properties, "CapacityProviderStrategy").map(providers).transpose()?,
         platform_version: get(properties, "PlatformVersion").and_then(Value::as_str).map(str::to_owned),
         hooks,
     })
@@ -107,7 +164,7 @@ mod tests {
         assert_eq!(read.hooks, expected);
         for (from, to, said) in [
             ("AWS::ECS::Service", "AWS::Lambda::Function", "the Type"),
-            ("taskDefinition", "task", "not supported"),
+            ("taskDefinition", "task", "task is not a property"),
             ("containerPort", "port", "ContainerPort is missing"),
             ("BeforeAllowTraffic", "BeforeLunch", "BeforeLunch is not an ECS lifecycle event"),
             ("{\"version\"", "[\"version\"", "not valid"),

@@ -3,7 +3,7 @@
 use berth_proto::codedeploy::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 
-use super::{appspec, cluster, error, group};
+use super::{appspec, cluster, config, error, group};
 use crate::codedeploy::{Command as Change, Deployment};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -11,56 +11,15 @@ use crate::core::id::ServiceDeploymentId;
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::command::{ContinueServiceDeployment, StopServiceDeployment};
-use crate::ecs::service::rollout::{HookStatus, ServiceDeployment, ServiceDeploymentStatus, StopKind};
+use crate::ecs::service::rollout::{HookStatus, ServiceDeployment, ServiceDeploymentStatus, Stage, StopKind};
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::validate::service;
 use crate::elbv2::view::weight;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, unsupported};
 
-/// What is done where nothing is said.
-pub(super) const AT_ONCE: &str = "CodeDeployDefault.ECSAllAtOnce";
 /// Letters of the id of a deployment.
 const LETTERS: &[u8; 32] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
-
-/// A named configuration as ECS says the same.
-pub(super) struct Strategy(ecs::DeploymentConfiguration);
-
-impl Strategy {
-    /// `CodeDeployDefault.ECSCanary10Percent5Minutes` and the like.
-    pub(super) fn of(name: &str) -> Result<Self, ApiError> {
-        let mut configuration = ecs::DeploymentConfiguration::default();
-        let lost = || {
-            let text = format!(
-                "No Deployment Configuration found for name: {name}. Available: {AT_ONCE}, \
-                 CodeDeployDefault.ECSLinear10PercentEvery1Minutes and 3Minutes, \
-                 CodeDeployDefault.ECSCanary10Percent5Minutes and 15Minutes."
-            );
-            error(Exception::DeploymentConfigNotFound, text)
-        };
-        let (strategy, minutes) = match name.strip_prefix("CodeDeployDefault.ECS").ok_or_else(lost)? {
-            "AllAtOnce" => (ecs::DeploymentStrategy::BlueGreen, 0),
-            "Linear10PercentEvery1Minutes" => (ecs::DeploymentStrategy::Linear, 1),
-            "Linear10PercentEvery3Minutes" => (ecs::DeploymentStrategy::Linear, 3),
-            "Canary10Percent5Minutes" => (ecs::DeploymentStrategy::Canary, 5),
-            "Canary10Percent15Minutes" => (ecs::DeploymentStrategy::Canary, 15),
-            _ => return Err(lost()),
-        };
-        configuration.strategy = Some(strategy.into());
-        if strategy == ecs::DeploymentStrategy::Linear {
-            configuration.linear_configuration = Some(ecs::LinearConfiguration {
-                step_percent: Some(10.0),
-                step_bake_time_in_minutes: Some(minutes),
-            });
-        } else if strategy == ecs::DeploymentStrategy::Canary {
-            configuration.canary_configuration = Some(ecs::CanaryConfiguration {
-                canary_percent: Some(10.0),
-                canary_bake_time_in_minutes: Some(minutes),
-            });
-        }
-        Ok(Self(configuration))
-    }
-}
 
 /// The two target groups of a deployment group, and the rules between them.
 pub(super) fn pair(
@@ -117,7 +76,7 @@ pub fn create(
     let file = app_spec(request)?;
     let (target_group_arn, advanced) = pair(spec, view)?;
     let name = request.deployment_config_name.as_deref().unwrap_or_else(|| spec.deployment_config_name());
-    let Strategy(mut configuration) = Strategy::of(name)?;
+    let mut configuration = config::strategy(&config::find(name, view)?);
     let (bake, patience) = times(spec.blue_green_deployment_configuration.clone().unwrap_or_default());
     configuration.bake_time_in_minutes = Some(bake);
     configuration.lifecycle_hooks = file.hooks.iter().map(hook).collect();
@@ -145,6 +104,10 @@ pub fn create(
         service: target.service_name.clone(),
         task_definition: Some(file.task_definition),
         platform_version: file.platform_version,
+        network_configuration: file.network,
+        capacity_provider_strategy: file
+            .providers
+            .map(|items| ecs::CapacityProviderStrategyItemList { items }),
         force_new_deployment: Some(true),
         deployment_configuration: Some(configuration),
         load_balancers: Some(ecs::LoadBalancerList {
@@ -227,12 +190,12 @@ pub fn find<'a>(id: &str, view: &'a State) -> Result<&'a Deployment, ApiError> {
     })
 }
 
-fn record<'a>(deployment: &Deployment, view: &'a State) -> Option<&'a ServiceDeployment> {
+pub(super) fn record<'a>(deployment: &Deployment, view: &'a State) -> Option<&'a ServiceDeployment> {
     view.service(&deployment.service)?.records.get(deployment.record)
 }
 
 /// In the words of CodeDeploy. One that nobody remembers the end of has had one.
-fn status(record: Option<&ServiceDeployment>) -> &'static str {
+pub(super) fn status(record: Option<&ServiceDeployment>) -> &'static str {
     let Some(record) = record else { return "Stopped" };
     let waits = || record.hooks.iter().any(|run| run.status == HookStatus::AwaitingAction);
     match record.status {
@@ -276,6 +239,9 @@ pub fn get(id: &str, view: &State) -> Result<pb::DeploymentInfo, ApiError> {
         creator: Some("user".to_owned()),
         compute_platform: Some(super::PLATFORM.to_owned()),
         external_id: Some(view.scope().service_deployment(&deployment.service, deployment.record)),
+        instance_termination_wait_time_started: Some(
+            record.is_some_and(|it| it.rollback.is_none() && it.stage >= Stage::BakeTime),
+        ),
     })
 }
 

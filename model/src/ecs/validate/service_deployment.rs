@@ -183,7 +183,7 @@ pub fn roll_back(
         return Err(ApiError::client(message));
     }
     let mut groups = revision.spec.load_balancers.iter().map(pb::LoadBalancer::target_group_arn);
-    if let Some(lost) = groups.find(|arn| view.elb().group(arn, view.scope()).is_none()) {
+    if let Some(lost) = groups.find(|arn| !arn.is_empty() && view.elb().group(arn, view.scope()).is_none()) {
         return Err(ApiError::client(format!("The target group {lost} of the revision no longer exists.")));
     }
     let available = view.cluster(&service.key.cluster).map(|it| available_in(view, it)).unwrap_or_default();

@@ -31,6 +31,11 @@ pub(super) fn parse(given: &[pb::Action], protocol: &str, view: &State) -> Resul
     {
         return Err(unsupported(&format!("An action of type {}", other.r#type())));
     }
+    if given.iter().any(|action| {
+        action.authenticate_oidc_config.is_some() || action.authenticate_cognito_config.is_some()
+    }) {
+        return Err(ApiError::invalid("An authentication configuration needs an action of its own type"));
+    }
     let mut ordered: Vec<&pb::Action> = given.iter().collect();
     ordered.sort_by_key(|action| action.order());
     let (action, check) = match ordered.as_slice() {

@@ -1,18 +1,23 @@
 //! Listeners.
 
 use core::net::Ipv4Addr;
+use std::time::Duration;
 
 use berth_proto::elb::v2 as pb;
 
-use super::{balancer, next, paged, put, put_checked, tag, too_many};
+use super::{balancer, check_choice, next, paged, put, put_checked, tag, too_many};
 use crate::core::error::{ApiError, Exception};
 use crate::core::wire::Wire;
-use crate::elbv2::address::{Audience, Pool};
+use crate::elbv2::address::Audience;
 use crate::elbv2::attribute::Attributes;
 use crate::elbv2::limits::{CERTIFICATES_PER_LISTENER, LISTENERS_PER_BALANCER};
 use crate::elbv2::{Listener, LoadBalancer, Settings, tls_policy};
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
+
+/// On a single machine, a load balancer of this age may still move to an address of its own. Terraform creates the listeners of
+/// all load balancers in parallel, so any of them can be the one that finds its port taken.
+const MOVABLE: Duration = Duration::from_secs(120);
 
 /// A load balancer by its name, and the id of one of its listeners.
 pub type Subject = (String, u64);
@@ -26,12 +31,14 @@ pub fn create(
     let arn = request.load_balancer_arn();
     let balancer = balancer(arn, view)?;
     let port = port(request.port)?;
+    check_mutual_authentication(request.mutual_authentication.as_ref())?;
     let spec = spec(
         pb::Listener {
             protocol: request.protocol.clone(),
             default_actions: request.default_actions.clone(),
             certificates: request.certificates.clone(),
             ssl_policy: request.ssl_policy.clone(),
+            alpn_policy: request.alpn_policy.clone(),
             ..pb::Listener::default()
         },
         balancer,
@@ -44,7 +51,7 @@ pub fn create(
         let text = format!("A listener already exists on this port for this load balancer '{arn}'");
         return Err(ApiError::new(Exception::DuplicateListener, text));
     }
-    let address = free(port, balancer, &admission.pool, view)?;
+    let address = free(port, balancer, Some(admission), view)?;
     if balancer.listeners.len() >= LISTENERS_PER_BALANCER {
         let what = "listeners per load balancer";
         return Err(too_many(Exception::TooManyListeners, what, LISTENERS_PER_BALANCER));
@@ -74,7 +81,7 @@ pub(crate) fn open(
         ssl_policy: certificate.map(|_| tls_policy::DEFAULT.to_owned()),
         ..pb::Listener::default()
     };
-    let address = free(port, balancer, &admission.pool, view)?;
+    let address = free(port, balancer, Some(admission), view)?;
     let mut next = LoadBalancer { address, ..next(balancer) };
     next.listeners.push(Listener {
         id: admission.ids.short(),
@@ -91,6 +98,9 @@ pub fn describe<'a>(
     view: &'a State,
 ) -> Listed<(&'a LoadBalancer, &'a Listener)> {
     let found: Vec<_> = if request.listener_arns.is_empty() {
+        if request.load_balancer_arn().is_empty() {
+            return Err(ApiError::invalid("You must specify either listener ARNs or a load balancer ARN"));
+        }
         let balancer = balancer(request.load_balancer_arn(), view)?;
         balancer.listeners.iter().map(|listener| (balancer, listener)).collect()
     } else {
@@ -102,7 +112,7 @@ pub fn describe<'a>(
 
 /// The listener of an ARN, with its load balancer.
 pub(super) fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listener), ApiError> {
-    let found = view.elb().listener(arn, view.scope());
+    let found = view.elb().listener(arn, view.scope()).filter(|(balancer, _)| balancer.classic.is_none());
     found.ok_or_else(|| ApiError::new(Exception::ListenerNotFound, "One or more listeners not found"))
 }
 
@@ -113,13 +123,17 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Sub
     if balancer.listeners.iter().any(|other| other.id != known.id && other.port == port) {
         return Err(ApiError::invalid(format!("Listener port '{port}' is already in use")));
     }
-    free(port, balancer, &Pool::default(), view)?;
+    free(port, balancer, None, view)?;
     let mut wanted = known.spec.to_owned_message();
     if request.protocol.as_deref().is_some_and(|protocol| protocol != wanted.protocol()) {
         // What belongs to TLS ends with it, and has to be said anew.
         let default_actions = std::mem::take(&mut wanted.default_actions);
         wanted =
             pb::Listener { protocol: request.protocol.clone(), default_actions, ..pb::Listener::default() };
+    }
+    check_mutual_authentication(request.mutual_authentication.as_ref())?;
+    if !request.alpn_policy.is_empty() {
+        wanted.alpn_policy.clone_from(&request.alpn_policy);
     }
     wanted.ssl_policy = request.ssl_policy.clone().or(wanted.ssl_policy);
     if !request.default_actions.is_empty() {
@@ -129,7 +143,12 @@ pub fn modify(request: &pb::ModifyListenerRequest, view: &State) -> Accepted<Sub
         wanted.certificates.clone_from(&request.certificates);
     }
     let spec = Wire::new(spec(wanted, balancer, view)?);
-    let next = changed(balancer, known.id, |listener| (listener.port, listener.spec) = (port, spec));
+    let next = changed(balancer, known.id, |listener| {
+        if spec.certificates.is_empty() {
+            listener.certificates.clear();
+        }
+        (listener.port, listener.spec) = (port, spec);
+    });
     Ok(((next.name.clone(), known.id), put_checked(next)?))
 }
 
@@ -170,24 +189,27 @@ pub(crate) fn changed(balancer: &LoadBalancer, id: u64, change: impl FnOnce(&mut
     next
 }
 
-fn port(given: Option<i32>) -> Result<u16, ApiError> {
+pub(super) fn port(given: Option<i32>) -> Result<u16, ApiError> {
     let port = given.and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
     port.ok_or_else(|| ApiError::invalid("A port from 1 to 65535 must be specified"))
 }
 
 /// The address that a load balancer has with this port. Those without one of their own share the addresses of the hosts with a proxy, where a
 /// port is one's alone. On a single machine, a new one whose port is taken there gets an address that only this machine reaches.
-fn free(port: u16, balancer: &LoadBalancer, pool: &Pool, view: &State) -> Result<Option<Ipv4Addr>, ApiError> {
+pub(super) fn free(
+    port: u16,
+    balancer: &LoadBalancer,
+    admission: Option<&Admission>,
+    view: &State,
+) -> Result<Option<Ipv4Addr>, ApiError> {
     let mut others = view.elb().balancers().filter(|other| other.name != balancer.name);
-    let has_it = |other: &&LoadBalancer| {
-        let (ours, theirs) = (&balancer.spec.host_addresses, &other.spec.host_addresses);
-        let overlaps = ours.is_empty() || theirs.is_empty() || ours.iter().any(|one| theirs.contains(one));
-        overlaps
-            && other.address == balancer.address
-            && other.listeners.iter().any(|listener| listener.port == port)
-    };
+    let has_it = |other: &&LoadBalancer| other.shares_addresses(balancer) && other.has_port(port);
     let Some(other) = others.find(has_it) else { return Ok(balancer.address) };
-    let own = pool.choose(Audience::Machine, view.elb()).filter(|_| balancer.listeners.is_empty());
+    let may_move = |admission: &&Admission| {
+        balancer.listeners.is_empty() || admission.now.since(balancer.created_at) < MOVABLE
+    };
+    let own =
+        admission.filter(may_move).and_then(|admission| admission.pool.choose(Audience::Machine, view.elb()));
     own.map(Some).ok_or_else(|| {
         let text = format!(
             "Port {port} is in use by load balancer '{}', and both listen on the hosts' addresses: choose \
@@ -212,6 +234,7 @@ fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb
             return Err(ApiError::invalid(format!("Protocol '{other}' must be one of '{allowed}'")));
         }
     };
+    check_alpn(&given)?;
     let default_actions = super::action::parse(&given.default_actions, given.protocol(), view)?;
     let policy = given.ssl_policy().to_owned();
     if !is_secure {
@@ -237,7 +260,34 @@ fn spec(given: pb::Listener, balancer: &LoadBalancer, view: &State) -> Result<pb
     Ok(pb::Listener { default_actions, certificates: vec![certificate], ssl_policy: Some(policy), ..given })
 }
 
-fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
+fn check_alpn(listener: &pb::Listener) -> Result<(), ApiError> {
+    let text = match listener.alpn_policy.as_slice() {
+        [] => return Ok(()),
+        [policy] if policy == "None" => return Ok(()),
+        [policy] if tls_policy::alpn(policy).is_some() && listener.protocol() == "TLS" => return Ok(()),
+        [policy] if tls_policy::alpn(policy).is_some() => {
+            "An ALPN policy can be specified for TLS listeners only"
+        }
+        _ => "AlpnPolicy must be one of HTTP1Only, HTTP2Only, HTTP2Optional, HTTP2Preferred, None",
+    };
+    Err(ApiError::invalid(text))
+}
+
+fn check_mutual_authentication(given: Option<&pb::MutualAuthentication>) -> Result<(), ApiError> {
+    let Some(given) = given else { return Ok(()) };
+    check_choice("mutual authentication mode", given.mode(), &["off"], &["passthrough", "verify"])?;
+    let has_options = !given.trust_store_arn().is_empty()
+        || given.ignore_client_certificate_expiry()
+        || given.advertise_trust_store_ca_names() == "on";
+    if has_options {
+        return Err(ApiError::invalid(
+            "Trust store options can be specified only with the mutual authentication mode verify",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
     // Clients that have just requested one ask again as long as it is not found.
     let text = match view.certificate(arn) {
         Some(known) if known.is_issued() => return Ok(()),
@@ -247,7 +297,7 @@ fn check_certificate(arn: &str, view: &State) -> Result<(), ApiError> {
     Err(ApiError::new(Exception::CertificateNotFound, text))
 }
 
-/// AddListenerCertificates: those that it gets. One that it has already stays.
+/// AddListenerCertificates: those that it gets. The default certificate may be in the list too, and then outlasts a change of the default.
 pub fn add_certificates(
     request: &pb::AddListenerCertificatesRequest,
     view: &State,
@@ -259,7 +309,7 @@ pub fn add_certificates(
     let mut certificates = known.certificates.clone();
     for arn in request.certificates.iter().map(pb::Certificate::certificate_arn) {
         check_certificate(arn, view)?;
-        if !known.certificates().any(|has| has == arn) {
+        if !certificates.iter().any(|has| has == arn) {
             certificates.push(arn.to_owned());
         }
     }
@@ -276,7 +326,9 @@ pub fn add_certificates(
 pub fn remove_certificates(request: &pb::RemoveListenerCertificatesRequest, view: &State) -> Accepted<()> {
     let (balancer, known) = find(request.listener_arn(), view)?;
     let goes = |arn: &str| request.certificates.iter().any(|one| one.certificate_arn() == arn);
-    if known.spec.certificates.iter().any(|default| goes(default.certificate_arn())) {
+    let is_listed = |arn: &str| known.certificates.iter().any(|listed| listed == arn);
+    let mut default = known.spec.certificates.iter().map(pb::Certificate::certificate_arn);
+    if default.any(|arn| goes(arn) && !is_listed(arn)) {
         let text = "The default certificate of a listener cannot be removed";
         return Err(ApiError::new(Exception::OperationNotPermitted, text));
     }
@@ -296,7 +348,7 @@ pub fn certificates(
     };
     let all = listener.certificates().enumerate().map(shown).collect();
     let asked = (request.marker.as_deref(), request.page_size);
-    paged(all, asked, |one| one.certificate_arn().to_owned())
+    paged(all, asked, |one| format!("{} {}", one.certificate_arn(), one.is_default()))
 }
 
 /// DescribeSSLPolicies.

@@ -135,7 +135,7 @@ pub(super) fn settings<'a>(arn: &str, view: &'a State) -> Result<&'a Settings, A
 }
 
 fn find<'a>(arn: &str, view: &'a State) -> Result<(&'a LoadBalancer, &'a Listener, Option<u32>), ApiError> {
-    let found = view.elb().rule(arn, view.scope());
+    let found = view.elb().rule(arn, view.scope()).filter(|(balancer, ..)| balancer.classic.is_none());
     found.ok_or_else(|| ApiError::new(Exception::BalancerRuleNotFound, "One or more rules not found"))
 }
 

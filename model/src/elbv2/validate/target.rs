@@ -162,6 +162,16 @@ pub fn health(
     proxies: &[wire::Report],
 ) -> Result<Vec<pb::TargetHealthDescription>, ApiError> {
     let group = target_group::find(request.target_group_arn(), view)?;
+    Ok(health_in(group, &request.targets, view, proxies))
+}
+
+/// The health of the `wanted` targets of a group, or of all.
+pub(super) fn health_in(
+    group: &TargetGroup,
+    wanted: &[pb::TargetDescription],
+    view: &State,
+    proxies: &[wire::Report],
+) -> Vec<pb::TargetHealthDescription> {
     let arn = group.arn(view.scope());
     let is_used = view.elb().users(&arn).next().is_some();
     let mut seen: BTreeMap<&str, Vec<&wire::TargetReport>> = BTreeMap::new();
@@ -181,8 +191,8 @@ pub fn health(
         let health = if is_used { judge(one, seen) } else { Health::UNUSED };
         description(one, group, health)
     };
-    if request.targets.is_empty() {
-        return Ok(known.iter().map(describe).collect());
+    if wanted.is_empty() {
+        return known.iter().map(describe).collect();
     }
     let asked = |given: &pb::TargetDescription| {
         let port = given.port.and_then(|port| u16::try_from(port).ok());
@@ -194,7 +204,7 @@ pub fn health(
             description(&absent, group, Health::NOT_REGISTERED)
         })
     };
-    Ok(request.targets.iter().map(asked).collect())
+    wanted.iter().map(asked).collect()
 }
 
 /// How a target is. Source of the words: ELB API, `TargetHealth`, and its user guide.

@@ -4,17 +4,17 @@ use std::ops::RangeInclusive;
 
 use berth_proto::elb::v2 as pb;
 
-use super::{checked_name, paged, tag, too_many};
+use super::{check_choice, checked_name, paged, tag, too_many};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::core::wire::Wire;
-use crate::ec2::subnet;
-use crate::elbv2::attribute::Attributes;
+use crate::ec2::view::vpc;
+use crate::elbv2::attribute::{Attributes, STICKY};
 use crate::elbv2::limits::TARGET_GROUPS;
 use crate::elbv2::view::table::{GRPC_CODES, HTTP_CODES, codes};
 use crate::elbv2::{self, Settings, TargetGroup, in_use, is_http};
 use crate::state::State;
-use crate::validate::{Accepted, Admission, Decided, Listed, unsupported};
+use crate::validate::{Accepted, Admission, Decided, Listed};
 
 /// Source: ELB API, `CreateTargetGroup`.
 const INTERVAL_S: RangeInclusive<i32> = 5..=300;
@@ -56,8 +56,9 @@ pub fn create(
 
 fn spec(request: &pb::CreateTargetGroupRequest, view: &State) -> Result<pb::TargetGroup, ApiError> {
     check(request)?;
-    let vpc = subnet::id("vpc", &view.scope().region);
-    if !request.vpc_id().is_empty() && request.vpc_id() != vpc {
+    let vpc =
+        if request.vpc_id().is_empty() { vpc::default_vpc_id(view) } else { request.vpc_id().to_owned() };
+    if vpc::vpc(view, &vpc).is_none() {
         return Err(ApiError::invalid(format!("The VPC ID '{}' is not found", request.vpc_id())));
     }
     let port = request.port.filter(|port| (1..=65_535).contains(port));
@@ -125,27 +126,19 @@ fn by_itself(protocol: &str, version: &str) -> pb::TargetGroup {
 }
 
 fn check(request: &pb::CreateTargetGroupRequest) -> Result<(), ApiError> {
-    let is = |given: &str, expected: &[&str]| given.is_empty() || expected.contains(&given);
-    let asked = [
-        (
-            !["HTTP", "HTTPS", "TCP", "TLS", "UDP", "TCP_UDP"].contains(&request.protocol()),
-            "A target group protocol other than HTTP, HTTPS, TCP, TLS, UDP and TCP_UDP",
-        ),
-        (
-            !is_http(request.protocol()) && !request.protocol_version().is_empty(),
-            "A protocol version for a target group protocol other than HTTP and HTTPS",
-        ),
-        (
-            !is(request.protocol_version(), &["HTTP1", "HTTP2", "GRPC"]),
-            "A target group protocol version other than HTTP1, HTTP2 and GRPC",
-        ),
-        (!is(request.target_type(), &["instance", "ip"]), "A target type other than instance and ip"),
-        (!is(request.ip_address_type(), &["ipv4"]), "A target group address type other than ipv4"),
-    ];
-    match asked.into_iter().find(|(asked, _)| *asked) {
-        Some((_, what)) => Err(unsupported(what)),
-        None => Ok(()),
+    if request.protocol().is_empty() && request.target_type() != "lambda" {
+        return Err(ApiError::invalid("A protocol must be specified"));
     }
+    check_choice("target type", request.target_type(), &["instance", "ip"], &["lambda", "alb"])?;
+    let protocols = ["HTTP", "HTTPS", "TCP", "TLS", "UDP", "TCP_UDP"];
+    check_choice("target group protocol", request.protocol(), &protocols, &["GENEVE", "QUIC", "TCP_QUIC"])?;
+    check_choice("protocol version", request.protocol_version(), &["HTTP1", "HTTP2", "GRPC"], &[])?;
+    if !is_http(request.protocol()) && !request.protocol_version().is_empty() {
+        return Err(ApiError::invalid(
+            "A protocol version can be specified for HTTP and HTTPS target groups only",
+        ));
+    }
+    check_choice("IP address type", request.ip_address_type(), &["ipv4"], &["ipv6"])
 }
 
 /// The same group with the health check that is asked for; what is not said stays.
@@ -158,10 +151,8 @@ fn health_check(
         given => given,
     };
     let is_stream = !is_http(before.protocol());
-    let is_allowed = is_http(asked) || (is_stream && asked == "TCP");
-    if !is_allowed {
-        return Err(unsupported(&format!("The health check protocol {asked}")));
-    }
+    let allowed: &[&str] = if is_stream { &["HTTP", "HTTPS", "TCP"] } else { &["HTTP", "HTTPS"] };
+    check_choice("health check protocol", asked, allowed, &[])?;
     if given.health_check_enabled == Some(false) {
         let text = "Health check enabled must be true for target groups with target type 'instance' or 'ip'";
         return Err(ApiError::invalid(text));
@@ -251,14 +242,14 @@ fn matcher(given: &pb::ModifyTargetGroupRequest, before: &pb::TargetGroup) -> Re
 
 /// The target group of an ARN.
 pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a TargetGroup, ApiError> {
-    view.elb().group(arn, view.scope()).ok_or_else(|| {
+    view.elb().group(arn, view.scope()).filter(|group| !group.is_classic()).ok_or_else(|| {
         ApiError::new(Exception::TargetGroupNotFound, format!("Target groups '{arn}' not found"))
     })
 }
 
 /// DescribeTargetGroups.
 pub fn describe<'a>(request: &pb::DescribeTargetGroupsRequest, view: &'a State) -> Listed<&'a TargetGroup> {
-    let all = || view.elb().groups();
+    let all = || view.elb().groups().filter(|group| !group.is_classic());
     let by_name = |name: &String| {
         let missing = || ApiError::new(Exception::TargetGroupNotFound, "One or more target groups not found");
         all().find(|group| group.name == *name).ok_or_else(missing)
@@ -310,6 +301,11 @@ pub fn modify_attributes(
 ) -> Accepted<Vec<pb::Attribute>> {
     let group = find(request.target_group_arn(), view)?;
     let attributes = group.kind().set(&group.settings.attributes, &request.attributes)?;
+    let is_enabled = |one: &pb::Attribute| one.key() == STICKY && one.value() == "true";
+    if group.spec.protocol() == "TLS" && request.attributes.iter().any(is_enabled) {
+        let text = "Stickiness is not supported for target groups with the TLS protocol";
+        return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+    }
     let shown = Attributes::of(group.kind(), &attributes).shown();
     let settings = Settings { attributes, ..group.settings.clone() };
     Ok((shown, tag::put_group(TargetGroup { settings, ..group.clone() })))

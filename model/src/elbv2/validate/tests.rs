@@ -21,6 +21,7 @@ use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Admission, Decided};
 
+mod classic;
 mod network;
 pub(crate) mod rules;
 
@@ -111,7 +112,8 @@ fn a_service_names_a_target_group_and_a_port_that_are_there() {
         ),
         (
             json!({"loadBalancerName": "old"}),
-            "UnsupportedFeatureException: A Classic Load Balancer is not supported yet.",
+            "InvalidParameterException: loadBalancerName names a Classic Load Balancer, and cannot be specified with \
+             targetGroupArn or advancedConfiguration.",
         ),
         (json!({}), "ok"),
     ];
@@ -273,6 +275,29 @@ fn a_port_that_is_taken_is_had_at_an_address_of_its_own() {
     let mut admission = world.admission();
     let none = verdict(validate::create_balancer(&balancer("fourth"), &world.state, &mut admission));
     assert!(none.contains("--traffic-addresses"), "{none}");
+}
+
+#[test]
+fn of_two_concurrent_listeners_on_one_port_the_second_is_rejected() {
+    let mut world = World::new();
+    world.state.level = crate::level::KNOWN;
+    let fixed = pb::FixedResponseConfig { status_code: Some("404".into()), ..Default::default() };
+    let action = pb::Action {
+        r#type: Some("fixed-response".into()),
+        fixed_response_config: Some(fixed),
+        ..Default::default()
+    };
+    for name in ["one", "two"] {
+        make(&mut world, |state, admission| validate::create_balancer(&balancer(name), state, admission));
+    }
+    let mut admission = world.admission();
+    let [first, second] = ["one", "two"].map(|name| {
+        let request =
+            pb::CreateListenerRequest { default_actions: vec![action.clone()], ..listener(&world, name, "") };
+        validate::listener::create(&request, &world.state, &mut admission).unwrap().1.unwrap()
+    });
+    world.apply(first);
+    assert!(world.try_apply(second).is_err());
 }
 
 #[test]

@@ -11,8 +11,8 @@ use berth_proto::traffic::v1 as wire;
 
 use crate::core::time::Timestamp;
 use crate::ecs::service::{Service, ServiceStatus};
-use crate::elbv2::Standing;
 use crate::elbv2::view::target::places;
+use crate::elbv2::{LoadBalancer, Standing};
 use crate::state::State;
 
 /// Until then the tasks of the backup prove nothing. Agents reconnect within 5 s or are declared lost after 10 s.
@@ -48,8 +48,12 @@ pub fn target_groups(view: &State, now: Timestamp) -> BTreeMap<String, wire::Han
             groups.entry(endpoint.group()).or_default();
         }
         for task in view.tasks_of(&service.key) {
-            for (_, arn) in service.balancers_of(task) {
-                groups.entry(arn.to_owned()).or_default();
+            for (given, arn) in service.balancers_of(task) {
+                let classic = view.elb().classic(given.load_balancer_name());
+                let of_classic = classic.into_iter().flat_map(LoadBalancer::groups);
+                for arn in of_classic.chain([arn]).filter(|arn| !arn.is_empty()) {
+                    groups.entry(arn.to_owned()).or_default();
+                }
             }
             for (arn, address) in places(view, service, task).into_iter().filter(|_| !task.is_stopped()) {
                 let group = groups.entry(arn).or_default();

@@ -9,6 +9,7 @@ use berth_proto::traffic::v1 as wire;
 use super::target::{places, registered};
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
+use crate::ec2::view::network;
 use crate::elbv2::{Listener, LoadBalancer, TargetGroup, attribute, is_http, is_secure, shares, tls_policy};
 use crate::servicediscovery::view::connect::{self, is_of_names};
 use crate::state::State;
@@ -106,6 +107,8 @@ pub(crate) struct Reach<'a> {
     is_internal: bool,
     /// What its security groups let in; nothing where one of them restricts nothing.
     ingress: Option<Vec<&'a GroupRule>>,
+    /// The VPC of its security groups. Empty for the default VPC.
+    vpc_id: String,
     view: &'a State,
 }
 
@@ -122,8 +125,9 @@ impl<'a> Reach<'a> {
         let groups = groups.iter().map(|group| view.security_group(group));
         // One that nobody made restricts nothing.
         let made: Option<Vec<_>> = groups.collect::<Option<_>>().filter(|made: &Vec<_>| !made.is_empty());
+        let vpc_id = made.iter().flatten().find_map(|group| group.vpc_id.clone()).unwrap_or_default();
         let ingress = made.map(|made| made.into_iter().flat_map(|group| &group.ingress).collect());
-        Self { is_internal: false, ingress, view }
+        Self { is_internal: false, ingress, vpc_id, view }
     }
 
     /// The addresses that may connect to a port; nothing where all may.
@@ -137,12 +141,22 @@ impl<'a> Reach<'a> {
         for rule in rules {
             match &rule.peer {
                 Peer::Addresses(block) if block.prefix() == 0 => return None,
-                Peer::Addresses(block) => drop(sources.insert(block.to_string())),
+                Peer::Addresses(block) => sources.extend(self.addresses(*block).iter().map(Block::to_string)),
                 Peer::Group(id) => sources.extend(self.members(id)),
-                Peer::Ipv6(_) => {}
+                Peer::Ipv6(_) | Peer::PrefixList(_) => {}
             }
         }
         Some(sources.into_iter().collect())
+    }
+
+    /// Whom a block in a rule means. Tasks reach an internal load balancer on another host from their host's address.
+    fn addresses(&self, block: Block) -> Vec<Block> {
+        let mut blocks = network::meaning(self.view, &self.vpc_id, block);
+        if self.is_internal && network::vpc_block(self.view, &self.vpc_id, block) == Some(block) {
+            let hosts = self.view.instances().filter(|host| host.connected).filter_map(|host| host.network);
+            blocks.extend(hosts.map(|place| Block::around(place.address, 32)));
+        }
+        blocks
     }
 
     /// The addresses of the tasks in a security group.
@@ -208,7 +222,9 @@ fn on_host_addresses(balancer: &LoadBalancer, listener: wire::Listener) -> Vec<w
 fn tls(balancer: &LoadBalancer, listener: &Listener) -> wire::Tls {
     let (has_tls12, has_tls13) = tls_policy::versions(listener.spec.ssl_policy());
     let own = balancer.attributes();
+    let alpn = listener.spec.alpn_policy.iter().filter_map(|policy| tls_policy::alpn(policy)).flatten();
     wire::Tls {
+        alpn: alpn.map(|&protocol| protocol.to_owned()).collect(),
         certificates: listener.certificates().map(str::to_owned).collect(),
         has_tls12,
         has_tls13,

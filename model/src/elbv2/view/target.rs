@@ -6,7 +6,7 @@ use berth_proto::ecs::v1 as ecs;
 
 use crate::ecs::service::Service;
 use crate::ecs::task::{PortBinding, Task};
-use crate::elbv2::{Target, TargetGroup};
+use crate::elbv2::{LoadBalancer, Target, TargetGroup};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
@@ -22,8 +22,25 @@ pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
         let address = reach(view, task, (given.container_name(), port), Some(is_udp))?;
         Some((arn.to_owned(), address))
     };
-    let balanced = service.balancers_of(task).filter_map(place);
-    balanced.chain(connect::places(view, service, task)).collect()
+    let balanced = service.balancers_of(task).filter(|(_, arn)| !arn.is_empty()).filter_map(place);
+    let classic =
+        service.balancers_of(task).filter_map(|(given, _)| view.elb().classic(given.load_balancer_name()));
+    let classic = classic.flat_map(|balancer| classic_places(view, balancer, task));
+    balanced.chain(classic).chain(connect::places(view, service, task)).collect()
+}
+
+/// A task is behind each listener of a Classic Load Balancer whose instance port it has bound on its host.
+fn classic_places<'a>(
+    view: &'a State,
+    balancer: &'a LoadBalancer,
+    task: &'a Task,
+) -> impl Iterator<Item = Place> + 'a {
+    balancer.groups().filter_map(move |arn| {
+        let port = u16::try_from(view.elb().group(arn, view.scope())?.spec.port()).ok()?;
+        let mut bindings = task.observed.containers.iter().flat_map(|container| &container.bindings);
+        bindings.find(|binding| binding.host_port == port && !binding.udp)?;
+        Some((arn.to_owned(), SocketAddrV4::new(view.address_of(task)?, port)))
+    })
 }
 
 /// Where a port of a container is reached, for UDP, for TCP, or for whatever it is.

@@ -1,5 +1,7 @@
 //! Conditions on the columns of a message, which blanks separate. What stands in quotes or brackets is one column.
 
+use std::collections::BTreeMap;
+
 use super::Invalid;
 use super::compare::{self, Comparison};
 use super::scan::Scanner;
@@ -10,6 +12,8 @@ pub(super) struct Columns {
     before: Vec<Column>,
     /// After an ellipsis, which stands for any number of columns; none when there is no ellipsis.
     after: Option<Vec<Column>>,
+    /// Those of `before`, then those of `after`.
+    names: Vec<String>,
 }
 
 /// What has to hold of one column: one of these, and of it all.
@@ -17,14 +21,16 @@ type Column = Vec<Vec<Comparison>>;
 
 /// The columns up to the closing bracket.
 pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
-    let mut columns = Columns { before: Vec::new(), after: None };
+    let mut columns = Columns { before: Vec::new(), after: None, names: Vec::new() };
     loop {
         if scanner.eat("...") {
             if columns.after.replace(Vec::new()).is_some() {
                 return Err(scanner.invalid("only one ellipsis is allowed".to_owned()));
             }
         } else {
-            let column = column(scanner)?;
+            let name = name(scanner)?;
+            let column = column(name, scanner)?;
+            columns.names.push(name.to_owned());
             columns.after.as_mut().unwrap_or(&mut columns.before).push(column);
         }
         if !scanner.eat(",") {
@@ -33,8 +39,7 @@ pub(super) fn parse(scanner: &mut Scanner<'_>) -> Result<Columns, Invalid> {
     }
 }
 
-fn column(scanner: &mut Scanner<'_>) -> Result<Column, Invalid> {
-    let name = name(scanner)?;
+fn column(name: &str, scanner: &mut Scanner<'_>) -> Result<Column, Invalid> {
     let Some(first) = compare::parse(scanner)? else { return Ok(Vec::new()) };
     let mut column = vec![vec![first]];
     loop {
@@ -67,6 +72,23 @@ fn name<'a>(scanner: &mut Scanner<'a>) -> Result<&'a str, Invalid> {
 // === impl Columns ===
 
 impl Columns {
+    /// Whether a column has this name, or may have this position.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.names.iter().any(|known| known == name) || (self.after.is_some() && name.parse::<u16>().is_ok())
+    }
+
+    /// The columns of a message that matches, by `$name`. Those within the ellipsis have their position as their name.
+    pub(super) fn values(&self, message: &str) -> BTreeMap<String, String> {
+        let words = split(message);
+        let unnamed = self.before.len()..self.before.len() + words.len().saturating_sub(self.names.len());
+        let mut names = self.names.iter();
+        let value = |(at, word): (usize, &str)| {
+            let name = if unnamed.contains(&at) { (at + 1).to_string() } else { names.next()?.clone() };
+            Some((format!("${name}"), word.to_owned()))
+        };
+        words.into_iter().enumerate().filter_map(value).collect()
+    }
+
     pub(super) fn matches(&self, message: &str) -> bool {
         let words = split(message);
         let hold = |columns: &[Column], words: &[&str]| {

@@ -67,7 +67,7 @@ fn unit(scanner: &mut Scanner<'_>, depth: usize) -> Result<Condition, Invalid> {
     Ok(Condition::Test(steps, test(scanner)?))
 }
 
-fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
+pub(super) fn steps(scanner: &mut Scanner<'_>) -> Result<Vec<Step>, Invalid> {
     let mut steps = Vec::new();
     loop {
         if scanner.eat(".") {
@@ -141,7 +141,7 @@ impl Condition {
     }
 }
 
-fn find<'a>(value: &'a Value, steps: &[Step], found: &mut Vec<&'a Value>) {
+pub(super) fn find<'a>(value: &'a Value, steps: &[Step], found: &mut Vec<&'a Value>) {
     let Some((step, rest)) = steps.split_first() else {
         found.push(value);
         return;

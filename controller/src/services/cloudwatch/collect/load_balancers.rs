@@ -16,6 +16,7 @@ use crate::store::metrics::key::bucket_unit;
 
 const APPLICATION: &str = "AWS/ApplicationELB";
 const NETWORK: &str = "AWS/NetworkELB";
+const CLASSIC: &str = "AWS/ELB";
 
 /// What each proxy had counted a minute ago, by its id and an ARN.
 #[derive(Default)]
@@ -50,9 +51,13 @@ impl Counted {
         let here: Vec<_> = reports.iter().filter(|report| report.region == view.scope().region).collect();
         let mut balancers: BTreeMap<String, (&LoadBalancer, Answers)> = BTreeMap::new();
         for balancer in view.elb().balancers() {
+            if balancer.classic.is_some() {
+                self.tell_classic(points, balancer, view, &here);
+                continue;
+            }
             balancers.insert(balancer.arn(view.scope()), (balancer, Answers::default()));
         }
-        for group in view.elb().groups() {
+        for group in view.elb().groups().filter(|group| !group.is_classic()) {
             let arn = group.arn(view.scope());
             let answers = self.all_since(&here, &arn);
             let (well, ill) = health(&arn, &here);
@@ -97,6 +102,41 @@ impl Counted {
             classes.iter().for_each(|(name, count)| points.count(place, name, number(*count)));
         }
         self.tell_connected(points, view, &here);
+    }
+
+    /// The metrics of a Classic Load Balancer, which have names of their own and cover all its listeners.
+    fn tell_classic(
+        &mut self,
+        points: &mut Points,
+        balancer: &LoadBalancer,
+        view: &State,
+        reports: &[&traffic::Report],
+    ) {
+        let dimensions = [("LoadBalancerName", balancer.name.clone())];
+        let place = (CLASSIC, dimensions.as_slice());
+        let (mut answers, mut healthy, mut unhealthy) = (Answers::default(), 0.0, 0.0);
+        for arn in balancer.groups() {
+            answers = answers.and(self.all_since(reports, arn));
+            let counts = health(arn, reports);
+            (healthy, unhealthy) = (counts.0.max(healthy), counts.1.max(unhealthy));
+        }
+        points.count(place, "HealthyHostCount", healthy);
+        points.count(place, "UnHealthyHostCount", unhealthy);
+        points.count(place, "RequestCount", number(answers.requests));
+        points.latencies(place, "Latency", &answers);
+        let of_targets =
+            (1..).zip(answers.statuses).map(|(digit, count)| (format!("HTTPCode_Backend_{digit}XX"), count));
+        let mut counts: BTreeMap<String, u64> = of_targets.collect();
+        counts.insert("BackendConnectionErrors".to_owned(), answers.unreachable);
+        for report in reports {
+            for (status, count) in self.faults_since(report, &balancer.arn(view.scope())) {
+                *counts.entry(format!("HTTPCode_ELB_{}XX", status / 100)).or_default() += count;
+            }
+        }
+        counts
+            .iter()
+            .filter(|(_, count)| **count > 0)
+            .for_each(|(name, count)| points.count(place, name, number(*count)));
     }
 
     /// Those that are heard for the first time count from now on: nobody knows when they had what they have.
@@ -222,8 +262,12 @@ impl Points {
     fn answers(&mut self, place: Place<'_>, answers: &Answers) {
         self.count(place, "RequestCount", number(answers.requests));
         self.statuses(place, answers);
+        self.latencies(place, "TargetResponseTime", answers);
+    }
+
+    fn latencies(&mut self, place: Place<'_>, name: &str, answers: &Answers) {
         if answers.latencies != Spread::default() {
-            let time = metric(place, "TargetResponseTime");
+            let time = metric(place, name);
             self.add(time.clone(), "Seconds", answers.times());
             for (bucket, count) in &answers.latencies.0 {
                 self.add(time.clone(), &bucket_unit(*bucket), Stats::of(*count, 1.0));

@@ -44,7 +44,11 @@ pub(crate) fn service(service: &Service, view: &State, shown: Tags) -> pb::Servi
         // A service that is deployed with task sets has none before its first primary one.
         task_definition: (service.task_definition.revision > 0)
             .then(|| scope.task_definition(&service.task_definition)),
-        task_sets: service.task_sets.iter().map(|set| task_set(service, set, view, shown)).collect(),
+        task_sets: if service.is_of_codedeploy() {
+            task_set::of_codedeploy(service, &counts, view)
+        } else {
+            service.task_sets.iter().map(|set| task_set(service, set, view, shown)).collect()
+        },
         current_service_deployment: service
             .records
             .current()

@@ -10,7 +10,7 @@ use crate::acm::validate as certificates;
 use crate::command::Command;
 use crate::core::error::ApiError;
 use crate::ecs::gateway::{Command as Change, Gateway, Route};
-use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, PROTECTED};
+use crate::elbv2::attribute::{ACCESS_LOG_GROUP, ACCESS_LOG_PREFIX, ACCESS_LOGS, DESYNC, PROTECTED};
 use crate::elbv2::validate::{
     create_balancer, listener, modify_balancer_attributes, put, rule, set_security_groups,
 };
@@ -22,7 +22,6 @@ use crate::validate::draft::Draft;
 
 /// Letters of a gateway's name that are in that of its load balancer.
 const LABEL: usize = 14;
-const DESYNC: &str = "routing.http.desync_mitigation_mode";
 /// Where clients come that do not speak TLS yet.
 const PLAIN_PORT: i32 = 80;
 
@@ -244,7 +243,7 @@ pub(super) fn configure(
         load_balancer_arn: Some(arn.to_owned()),
         attributes: attributes.into_iter().map(attribute).collect(),
     };
-    draft.accept(&request, admission, |request, view, _| modify_balancer_attributes(request, view)).map(drop)
+    draft.accept(&request, admission, modify_balancer_attributes).map(drop)
 }
 
 /// Has the load balancer of a gateway follow a change of it.
@@ -263,6 +262,7 @@ pub(super) fn change(
         let request = elb::SetSecurityGroupsRequest {
             load_balancer_arn: Some(arn.clone()),
             security_groups: group.into_iter().filter(|group| !group.is_empty()).collect(),
+            ..elb::SetSecurityGroupsRequest::default()
         };
         draft.accept(&request, admission, |request, view, _| set_security_groups(request, view))?;
     }

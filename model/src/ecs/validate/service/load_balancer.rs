@@ -48,7 +48,7 @@ pub(super) fn check_service(
 
 fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State) -> Result<(), ApiError> {
     if !given.load_balancer_name().is_empty() {
-        return Err(unsupported("A Classic Load Balancer"));
+        return check_classic(given, definition, view);
     }
     let arn = given.target_group_arn();
     let group = target_group::find(arn, view).map_err(|error| ApiError::invalid(error.message))?;
@@ -85,6 +85,51 @@ fn check_one(given: &pb::LoadBalancer, definition: &TaskDefinition, view: &State
     if !container.port_mappings.iter().any(fits) {
         return Err(ApiError::invalid(format!(
             "The container {name} did not have a container port {port} defined."
+        )));
+    }
+    Ok(())
+}
+
+/// A Classic Load Balancer forwards to fixed ports of hosts, so the container needs one of them as its host port.
+fn check_classic(
+    given: &pb::LoadBalancer,
+    definition: &TaskDefinition,
+    view: &State,
+) -> Result<(), ApiError> {
+    let (name, message) = (given.load_balancer_name(), &definition.definition);
+    if !given.target_group_arn().is_empty() || given.advanced_configuration.is_some() {
+        return Err(ApiError::invalid(
+            "loadBalancerName names a Classic Load Balancer, and cannot be specified with targetGroupArn or advancedConfiguration.",
+        ));
+    }
+    let classic = view.elb().classic(name).and_then(|balancer| balancer.classic.as_ref());
+    let classic = classic
+        .ok_or_else(|| ApiError::invalid(format!("The Classic Load Balancer {name} does not exist.")))?;
+    if message.network_mode() == pb::NetworkMode::Awsvpc {
+        return Err(ApiError::invalid(
+            "Classic Load Balancers are not supported with the awsvpc network mode.",
+        ));
+    }
+    let (container, port) = (given.container_name(), given.container_port());
+    let found =
+        message.container_definitions.iter().find(|known| known.name() == container).ok_or_else(|| {
+            ApiError::invalid(format!("The container {container} does not exist in the task definition."))
+        })?;
+    let is_host_mode = message.network_mode() == pb::NetworkMode::Host;
+    let mappings = found.port_mappings.iter().filter(|mapping| {
+        mapping.container_port == Some(port) && mapping.protocol() != pb::TransportProtocol::Udp
+    });
+    let host_ports: Vec<i32> =
+        mappings.map(|mapping| if is_host_mode { port } else { mapping.host_port() }).collect();
+    if host_ports.is_empty() {
+        return Err(ApiError::invalid(format!(
+            "The container {container} did not have a container port {port} defined."
+        )));
+    }
+    if !classic.listeners().any(|listener| host_ports.contains(&listener.instance_port())) {
+        return Err(ApiError::invalid(format!(
+            "Port {port} of the container {container} needs a fixed hostPort that is the InstancePort of a listener of the \
+             Classic Load Balancer {name}."
         )));
     }
     Ok(())

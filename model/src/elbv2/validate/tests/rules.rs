@@ -154,15 +154,14 @@ fn what_controllers_of_before_do_not_know_waits_for_them() {
 /// The group `front`, which lets some in to a port.
 pub(crate) fn lets_in(port: u16, from: &str) -> SecurityGroup {
     let peer = Peer::Addresses(from.parse().expect("addresses"));
-    let (protocol, ports, description) = (Protocol::Tcp, Some((port, port)), String::new());
     SecurityGroup {
         id: "sg-1".into(),
         name: "front".into(),
         description: String::new(),
-        ingress: vec![Rule { protocol, ports, peer, description }],
+        ingress: vec![Rule::new(Protocol::Tcp, Some((port, port)), peer)],
         egress: Vec::new(),
         generation: 1,
-        tags: std::collections::BTreeMap::new(),
+        ..SecurityGroup::default()
     }
 }
 
@@ -172,8 +171,11 @@ fn what_a_security_group_lets_in_may_connect() {
     balanced(&mut world);
     let arn = world.state.elb().balancers().next().expect("made").arn(world.state.scope());
     world.apply(Command::PutSecurityGroup(Box::new(lets_in(80, "10.0.0.0/8"))));
-    let set =
-        pb::SetSecurityGroupsRequest { load_balancer_arn: Some(arn), security_groups: vec!["front".into()] };
+    let set = pb::SetSecurityGroupsRequest {
+        load_balancer_arn: Some(arn),
+        security_groups: vec!["front".into()],
+        ..Default::default()
+    };
     change(&mut world, |view, _| validate::set_security_groups(&set, view)).expect("admitted");
     let listener = &table(&world.state).listeners[0];
     assert!(listener.is_restricted);
@@ -243,7 +245,8 @@ fn a_protected_load_balancer_stays() {
         load_balancer_arn: arn.clone(),
         attributes: vec![attribute],
     };
-    change(&mut world, |view, _| validate::modify_balancer_attributes(&request, view)).expect("admitted");
+    change(&mut world, |view, admission| validate::modify_balancer_attributes(&request, view, admission))
+        .expect("admitted");
     let deleted =
         validate::delete_balancer(&pb::DeleteLoadBalancerRequest { load_balancer_arn: arn }, &world.state);
     assert!(verdict(deleted).contains("cannot be deleted because deletion protection is enabled"));

@@ -1,0 +1,72 @@
+//! What each operation on Classic Load Balancers needs of its caller.
+
+use berth_model::elbv2::classic;
+use berth_model::state::State;
+use berth_proto::classic::v1 as pb;
+
+use crate::api::authorization::{Operations, Resource, declare};
+
+pub(super) fn declare(operations: &mut Operations) {
+    operations.prefix("elasticloadbalancing");
+    operations.any_resource(&[
+        "DescribeLoadBalancers",
+        "DescribeLoadBalancerAttributes",
+        "DescribeInstanceHealth",
+        "DescribeLoadBalancerPolicies",
+        "DescribeTags",
+    ]);
+    declare!(operations, CreateLoadBalancerRequest, |request, needs| {
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        needs.optional_key("elasticloadbalancing:Scheme", request.scheme.as_ref());
+        needs.keys("elasticloadbalancing:SecurityGroup", &request.security_groups);
+        needs.on(balancer(request.load_balancer_name(), needs.view));
+    });
+    declare!(
+        operations,
+        DeleteLoadBalancerRequest
+            | CreateLoadBalancerListenersRequest
+            | DeleteLoadBalancerListenersRequest
+            | ConfigureHealthCheckRequest
+            | ModifyLoadBalancerAttributesRequest
+            | ApplySecurityGroupsToLoadBalancerRequest
+            | AttachLoadBalancerToSubnetsRequest
+            | DetachLoadBalancerFromSubnetsRequest
+            | EnableAvailabilityZonesForLoadBalancerRequest
+            | DisableAvailabilityZonesForLoadBalancerRequest
+            | RegisterInstancesWithLoadBalancerRequest
+            | DeregisterInstancesFromLoadBalancerRequest
+            | CreateAppCookieStickinessPolicyRequest
+            | SetLoadBalancerPoliciesOfListenerRequest
+            | DeleteLoadBalancerPolicyRequest,
+        |request, needs| needs.on(balancer(request.load_balancer_name(), needs.view))
+    );
+    // Rust spells these two differently from AWS.
+    operations.add::<pb::CreateLbCookieStickinessPolicyRequest>(
+        "CreateLBCookieStickinessPolicy",
+        |request, needs| {
+            needs.on(balancer(request.load_balancer_name(), needs.view));
+        },
+    );
+    operations.add::<pb::SetLoadBalancerListenerSslCertificateRequest>(
+        "SetLoadBalancerListenerSSLCertificate",
+        |request, needs| {
+            needs.on(balancer(request.load_balancer_name(), needs.view));
+        },
+    );
+    declare!(operations, AddTagsRequest, |request, needs| {
+        let view = needs.view;
+        needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));
+        needs.on_each(&request.load_balancer_names, |name| balancer(name, view));
+    });
+    declare!(operations, RemoveTagsRequest, |request, needs| {
+        let view = needs.view;
+        let keys: Vec<String> = request.tags.iter().map(|tag| tag.key().to_owned()).collect();
+        needs.tag_keys(&keys);
+        needs.on_each(&request.load_balancer_names, |name| balancer(name, view));
+    });
+}
+
+fn balancer(name: &str, view: &State) -> Resource {
+    let tags = view.elb().classic(name).into_iter().flat_map(|balancer| &balancer.settings.tags);
+    Resource::new(classic::arn(name, view.scope())).tags(tags)
+}

@@ -1,0 +1,200 @@
+//! Applies metric filters to log events on their way into the archive.
+//!
+//! All writers of logs go through [`Filtering`], on whichever controller they reach. Samples count once their events are
+//! stored. They are summed in memory and published every second, so a slow controller never delays logs. A crash loses
+//! that second, and a batch that is sent twice counts twice.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::cloudwatch::metric::{Metric, Stats};
+use berth_model::cloudwatch::validate::samples::is_in_range;
+use berth_model::core::id::Generation;
+use berth_model::core::time::Timestamp;
+use berth_model::logs::LogGroup;
+use berth_model::logs::limits::LOG_GROUPS;
+use berth_model::logs::metric_filter::Filter;
+use berth_process::clock::Clock;
+use berth_process::shutdown::{OnError, Shutdown};
+use berth_proto::peer::v1 as peer;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tonic::async_trait;
+
+use crate::api::MetricSource;
+use crate::error::Unavailable;
+use crate::feed::Feed;
+use crate::limits::FILTERED_POINTS;
+use crate::store::logs::{LogArchive, Quorum};
+use crate::store::metrics::minute;
+
+const PUBLISH_EVERY: Duration = Duration::from_secs(1);
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// The log archive, with metric filters in front of it. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Filtering(Arc<Inner>);
+
+struct Inner {
+    archive: Quorum,
+    feed: Feed,
+    clock: Clock,
+    /// The names of log groups, by id.
+    names: Mutex<BTreeMap<u64, String>>,
+    /// The filters of log groups, by id.
+    compiled: Mutex<BTreeMap<u64, Compiled>>,
+    pending: Mutex<Points>,
+}
+
+/// The filters of one generation of a log group.
+type Compiled = (Generation, Arc<[Filter]>);
+
+/// Sums of samples, by region, metric, unit and minute.
+#[derive(Default)]
+struct Points {
+    sums: BTreeMap<(String, Metric, String, u32), Stats>,
+    /// How many did not fit.
+    dropped: usize,
+}
+
+// === impl Filtering ===
+
+impl Filtering {
+    pub(crate) fn new(archive: Quorum, feed: Feed, clock: Clock) -> Self {
+        let (names, compiled, pending) = Default::default();
+        Self(Arc::new(Inner { archive, feed, clock, names, compiled, pending }))
+    }
+
+    /// Publishes the samples until the shutdown.
+    pub(crate) fn start(&self, metrics: Arc<dyn MetricSource>, shutdown: &Shutdown) {
+        let (token, publishing) = (shutdown.token().clone(), self.clone().publish(metrics));
+        shutdown.spawn("metric filters", OnError::Shutdown, async move {
+            token.run_until_cancelled_owned(publishing).await;
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
+
+    async fn publish(self, metrics: Arc<dyn MetricSource>) {
+        let mut warned_at = None::<Instant>;
+        loop {
+            sleep(PUBLISH_EVERY).await;
+            let Points { sums, dropped } = std::mem::take(&mut *self.0.pending.lock());
+            if sums.is_empty() {
+                continue;
+            }
+            let points = sums.into_iter().map(|((region, metric, unit, minute), stats)| {
+                let (Metric { namespace, name, dimensions }, Stats { count, sum, min, max }) =
+                    (metric, stats);
+                peer::MetricPoint { region, namespace, name, dimensions, unit, minute, count, sum, min, max }
+            });
+            let dropped = dropped
+                + metrics.put(peer::StoreMetricsRequest { points: points.collect(), is_whole: false }).await;
+            if dropped > 0 && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                tracing::warn!(
+                    dropped,
+                    "metric filters produce too many metrics; use dimensions with fewer values"
+                );
+                warned_at = Some(Instant::now());
+            }
+        }
+    }
+
+    /// The log group of this id and its region, if it has metric filters.
+    fn filtered_group(&self, id: u64) -> Option<(String, Arc<LogGroup>)> {
+        let view = self.0.feed.view();
+        let name = self.0.names.lock().get(&id).cloned();
+        let (region, group) = view.every_region().find_map(|region| {
+            let group = match &name {
+                Some(name) => region.log_group(name).filter(|group| group.id == id),
+                None => region.log_groups().find(|group| group.id == id),
+            };
+            Some((region, group?))
+        })?;
+        if name.is_none() {
+            remember(&mut self.0.names.lock(), id, group.name.clone());
+        }
+        (!group.metric_filters.is_empty()).then(|| (region.scope().region.clone(), Arc::clone(group)))
+    }
+
+    fn filters(&self, group: &LogGroup) -> Arc<[Filter]> {
+        let known = self.0.compiled.lock().get(&group.id).cloned();
+        if let Some((_, filters)) = known.filter(|(generation, _)| *generation == group.generation) {
+            return filters;
+        }
+        let filters: Arc<[Filter]> =
+            group.metric_filters.values().filter_map(|filter| Filter::new(filter).ok()).collect();
+        remember(&mut self.0.compiled.lock(), group.id, (group.generation, Arc::clone(&filters)));
+        filters
+    }
+
+    fn sample(&self, region: &str, group: &LogGroup, events: &[peer::LogEvent]) -> Points {
+        let (filters, now) = (self.filters(group), Timestamp::from_unix_ms(self.0.clock.unix_ms()));
+        let mut points = Points::default();
+        for event in events {
+            let at = Timestamp::from_unix_ms(event.key.unwrap_or_default().timestamp_ms);
+            for filter in filters.iter().filter(|_| is_in_range(at, now)) {
+                let Some((dimensions, value)) = filter.sample(&event.message) else { continue };
+                let metric = Metric { dimensions, ..filter.metric().clone() };
+                points.add(
+                    (region.to_owned(), metric, filter.unit().to_owned(), minute(at)),
+                    Stats::of(value, 1.0),
+                );
+            }
+        }
+        points
+    }
+}
+
+#[async_trait]
+impl LogArchive for Filtering {
+    async fn store(&self, request: peer::StoreLogsRequest) -> Result<(), Unavailable> {
+        let group = if request.events.is_empty() { None } else { self.filtered_group(request.group_id) };
+        let Some((region, group)) = group else { return self.0.archive.store(request).await };
+        let this = self.clone();
+        let measured =
+            tokio::task::spawn_blocking(move || (this.sample(&region, &group, &request.events), request));
+        let (points, request) = measured.await.map_err(|error| Unavailable(error.to_string()))?;
+        self.0.archive.store(request).await?;
+        let mut pending = self.0.pending.lock();
+        pending.dropped += points.dropped;
+        points.sums.into_iter().for_each(|(key, stats)| pending.add(key, stats));
+        Ok(())
+    }
+
+    async fn read(
+        &self,
+        request: peer::ReadLogEventsRequest,
+    ) -> Result<peer::ReadLogEventsResponse, Unavailable> {
+        self.0.archive.read(request).await
+    }
+
+    async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
+        self.0.archive.measure(group_ids).await
+    }
+
+    async fn streams(&self, group_id: u64, prefix: &str) -> Result<Vec<peer::LogStreamRecord>, Unavailable> {
+        self.0.archive.streams(group_id, prefix).await
+    }
+}
+
+// === impl Points ===
+
+impl Points {
+    fn add(&mut self, key: (String, Metric, String, u32), stats: Stats) {
+        if self.sums.len() >= FILTERED_POINTS && !self.sums.contains_key(&key) {
+            self.dropped += 1;
+            return;
+        }
+        let sum = self.sums.entry(key).or_default();
+        *sum = sum.and(stats);
+    }
+}
+
+/// Adds to a cache. It starts again when it is full, which also removes deleted groups.
+fn remember<T>(cache: &mut BTreeMap<u64, T>, id: u64, value: T) {
+    if cache.len() > LOG_GROUPS {
+        cache.clear();
+    }
+    cache.insert(id, value);
+}

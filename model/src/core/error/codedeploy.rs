@@ -1,0 +1,45 @@
+//! The error codes that only CodeDeploy has.
+
+use serde::{Deserialize, Serialize};
+
+use super::Exception;
+
+/// The variants are named as AWS names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "AWS documents them")]
+pub enum CodeDeployError {
+    BatchLimitExceeded,
+    DeploymentConfigAlreadyExists,
+    DeploymentConfigInUse,
+    DeploymentConfigLimitExceeded,
+    DeploymentTargetDoesNotExist,
+    InvalidComputePlatform,
+    InvalidDeploymentConfigName,
+    InvalidOperation,
+    InvalidTrafficRoutingConfiguration,
+}
+
+// === impl CodeDeployError ===
+
+impl CodeDeployError {
+    /// The name on the wire.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::BatchLimitExceeded => "BatchLimitExceededException",
+            Self::DeploymentConfigAlreadyExists => "DeploymentConfigAlreadyExistsException",
+            Self::DeploymentConfigInUse => "DeploymentConfigInUseException",
+            Self::DeploymentConfigLimitExceeded => "DeploymentConfigLimitExceededException",
+            Self::DeploymentTargetDoesNotExist => "DeploymentTargetDoesNotExistException",
+            Self::InvalidComputePlatform => "InvalidComputePlatformException",
+            Self::InvalidDeploymentConfigName => "InvalidDeploymentConfigNameException",
+            Self::InvalidOperation => "InvalidOperationException",
+            Self::InvalidTrafficRoutingConfiguration => "InvalidTrafficRoutingConfigurationException",
+        }
+    }
+}
+
+impl From<CodeDeployError> for Exception {
+    fn from(error: CodeDeployError) -> Self {
+        Self::CodeDeploy(error)
+    }
+}

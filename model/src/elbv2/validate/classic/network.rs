@@ -1,0 +1,91 @@
+//! The subnets, zones and security groups of a Classic Load Balancer.
+
+use std::collections::BTreeSet;
+
+use berth_proto::classic::v1 as pb;
+use berth_proto::elb::v2 as elb;
+
+use super::super::{next, put, replace_security_groups, replace_subnets};
+use super::derive::Edit;
+use super::find;
+use crate::core::error::{ApiError, Exception};
+use crate::core::wire::Wire;
+use crate::elbv2::LoadBalancer;
+use crate::state::State;
+use crate::validate::{Accepted, Admission};
+
+/// A region has one zone for each letter at most.
+const ZONES: usize = 26;
+const ZONE_NAME_LENGTH: usize = 64;
+
+/// ApplySecurityGroupsToLoadBalancer: its groups afterwards.
+pub fn set_security_groups(
+    request: &pb::ApplySecurityGroupsToLoadBalancerRequest,
+    view: &State,
+) -> Accepted<Vec<String>> {
+    let balancer = find(request.load_balancer_name(), view)?;
+    let security_groups = request.security_groups.clone();
+    replace_security_groups(
+        balancer,
+        &elb::SetSecurityGroupsRequest { security_groups, ..elb::SetSecurityGroupsRequest::default() },
+        view,
+    )
+}
+
+/// AttachLoadBalancerToSubnets and DetachLoadBalancerFromSubnets: its subnets afterwards.
+pub fn change_subnets(name: &str, add: &[String], remove: &[String], view: &State) -> Accepted<Vec<String>> {
+    let balancer = find(name, view)?;
+    let all: BTreeSet<String> = subnets(balancer).into_iter().chain(add.iter().cloned()).collect();
+    let subnets: Vec<String> = all.into_iter().filter(|id| !remove.contains(id)).collect();
+    let request = elb::SetSubnetsRequest { subnets: subnets.clone(), ..elb::SetSubnetsRequest::default() };
+    if subnets.is_empty() {
+        // Terraform detaches the old subnets before it attaches the new ones.
+        let mut next = next(balancer);
+        next.spec = Wire::new(elb::LoadBalancer {
+            availability_zones: Vec::new(),
+            ..balancer.spec.to_owned_message()
+        });
+        return Ok((subnets, put(next)));
+    }
+    replace_subnets(balancer, &request, view).map(|(_, command)| (subnets, command))
+}
+
+/// EnableAvailabilityZonesForLoadBalancer and DisableAvailabilityZonesForLoadBalancer: its zones afterwards.
+pub fn change_zones(
+    name: &str,
+    (add, remove): (&[String], &[String]),
+    view: &State,
+    admission: &mut Admission,
+) -> Accepted<Vec<String>> {
+    let mut edit = Edit::of(find(name, view)?);
+    if !edit.balancer.spec.availability_zones.is_empty() {
+        let text = "The load balancer has subnets: attach or detach subnets to change its zones";
+        return Err(ApiError::new(Exception::InvalidConfigurationRequest, text));
+    }
+    let mut zones = with_zones(&edit.description.availability_zones, add)?;
+    zones.retain(|zone| !remove.contains(zone));
+    edit.description.availability_zones.clone_from(&zones);
+    Ok((zones, edit.commit(view, admission)?))
+}
+
+/// These zones and more, sorted. They have no effect: every proxy serves every load balancer.
+pub(super) fn with_zones(known: &[String], add: &[String]) -> Result<Vec<String>, ApiError> {
+    let zones: BTreeSet<&String> = known.iter().chain(add).collect();
+    if zones.len() > ZONES || zones.iter().any(|zone| !(1..=ZONE_NAME_LENGTH).contains(&zone.len())) {
+        return Err(ApiError::invalid(format!(
+            "A load balancer can have at most {ZONES} zones, with names of 1 to {ZONE_NAME_LENGTH} characters"
+        )));
+    }
+    Ok(zones.into_iter().cloned().collect())
+}
+
+pub(super) fn subnets(balancer: &LoadBalancer) -> Vec<String> {
+    balancer.spec.availability_zones.iter().filter_map(|zone| zone.subnet_id.clone()).collect()
+}
+
+/// The zones that were enabled by name, and those of its subnets.
+pub(super) fn zones(balancer: &LoadBalancer) -> Vec<String> {
+    let named = balancer.classic.iter().flat_map(|classic| &classic.description.availability_zones);
+    let of_subnets = balancer.spec.availability_zones.iter().flat_map(|zone| &zone.zone_name);
+    named.chain(of_subnets).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+}

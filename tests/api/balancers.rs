@@ -1,0 +1,43 @@
+//! Load balancers, dashboards and metric filters, as stacks written for AWS use them.
+
+use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::{require_aws_clients, require_docker};
+
+use super::clients::Clients;
+use super::free;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_classic_load_balancer_serves_a_service() {
+    let Some(python) = require_aws_clients() else { return };
+    if !require_docker() {
+        return;
+    }
+    let fleet =
+        Fleet::builder().controllers(1).agents(1).controller_flag("--task-healthy-after 1s").start().await;
+    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let clients = Clients::new(&python, &fleet).with("PORTS", &[free(), free(), free()].join(" "));
+    clients.run("classic.py").await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn load_balancers_accept_the_defaults_of_aws() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    Clients::new(&python, &fleet)
+        .with("PORTS", &[free(), free()].join(" "))
+        .run("balancer_settings.py")
+        .await;
+    drop(proxy);
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_events_become_metrics_that_alarms_see() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(0).start().await;
+    Clients::new(&python, &fleet).run("monitoring.py").await;
+    fleet.finish().await;
+}
