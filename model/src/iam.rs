@@ -76,6 +76,9 @@ pub struct IdentityProvider {
     pub created_at: Timestamp,
     /// What people mark it with.
     pub tags: BTreeMap<String, String>,
+    /// The number of updates since its creation.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: Generation,
 }
 
 // === impl Tables ===
@@ -94,4 +97,8 @@ impl Role {
     pub fn has_policies(&self) -> bool {
         !self.attached.is_empty() || !self.inline.is_empty() || self.boundary.is_some()
     }
+}
+
+fn is_zero(generation: &Generation) -> bool {
+    *generation == 0
 }

@@ -25,12 +25,14 @@ impl Fault {
         Self { name: name.into(), message: message.into(), resource_ids: Vec::new() }
     }
 
-    /// Nobody here does what a request asks for. Of queues it is known that there are none, which is all that some clients want to know.
+    /// An operation that Berth does not have.
     pub(crate) fn not_served(operation: &str) -> Self {
         match operation {
-            "AmazonSQS.GetQueueUrl" => Self::new("QueueDoesNotExist", "The specified queue does not exist."),
             "" => Self::new(error::UNKNOWN_OPERATION, "Unknown operation."),
-            _ => Self::new(error::UNKNOWN_OPERATION, format!("Unknown operation {operation}.")),
+            _ => Self::new(
+                error::UNKNOWN_OPERATION,
+                format!("Berth does not support the operation {operation}."),
+            ),
         }
     }
 

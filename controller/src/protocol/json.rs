@@ -2,7 +2,8 @@
 //!
 //! Messages go straight between JSON and their protobuf bytes, which is what the routes take and give.
 
-pub mod read;
+pub(super) mod empty;
+mod read;
 #[cfg(test)]
 pub(super) mod tests;
 pub mod write;

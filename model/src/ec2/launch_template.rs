@@ -48,6 +48,9 @@ pub struct LaunchTemplate {
     pub last_number: u32,
     /// By number. Never empty.
     pub versions: OrdMap<u32, Arc<Version>>,
+    /// Set if it stands for a launch configuration, which EC2's API does not show. The user data is in its only version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configuration: Option<Wire<berth_proto::asg::v1::LaunchConfiguration>>,
 }
 
 /// A version of a launch template.
@@ -129,9 +132,23 @@ impl Tables {
         self.iter().find(|template| template.name == name)
     }
 
+    /// The templates that are not launch configurations, by id.
+    pub fn visible(&self) -> impl Iterator<Item = &Arc<LaunchTemplate>> {
+        self.iter().filter(|template| template.configuration.is_none())
+    }
+
     /// All templates, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<LaunchTemplate>> {
         self.templates.values()
+    }
+}
+
+// === impl Command ===
+
+impl Command {
+    /// Whether it creates a launch configuration.
+    pub(crate) fn is_configuration(&self) -> bool {
+        matches!(self, Self::Create(template) if template.configuration.is_some())
     }
 }
 

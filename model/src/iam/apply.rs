@@ -24,7 +24,15 @@ pub(crate) fn delete_role(context: &mut Context<'_>, name: &str) -> Reply {
     APPLIED
 }
 
+/// An update is rejected unless its generation is the next.
 pub(crate) fn put_provider(context: &mut Context<'_>, provider: &IdentityProvider) -> Reply {
+    if let Some(seen) = provider.generation.checked_sub(1) {
+        let known = context.state.identity_providers.get(&provider.place);
+        let current = known.ok_or_else(|| gone("identity provider", &provider.place))?.generation;
+        if seen != current {
+            return Err(Rejection::Stale { seen, current });
+        }
+    }
     context.state.identity_providers.insert(provider.place.clone(), Arc::new(provider.clone()));
     APPLIED
 }

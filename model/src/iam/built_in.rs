@@ -1,7 +1,8 @@
 //! The managed policies that every installation has, under `arn:aws:iam::aws:policy/`.
 //!
 //! `built_in/aws.json` has the AWS managed policies that ECS users attach, reduced to the services that Berth has and
-//! extended by the `berth:` actions that correspond to them. The others are the [presets](super::preset).
+//! extended by the `berth:` actions that correspond to them. Those of other services are there so that stacks can attach them.
+//! The others are the [presets](super::preset).
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -30,26 +30,33 @@ const POLICIES: [(&str, Preset, bool); 5] = [
 /// Reading what is in a cluster.
 const VIEW: &str = "ecs:Describe* ecs:List* ecs:Get* logs:GetLogEvents logs:FilterLogEvents logs:StartLiveTail \
     berth:WatchEvents berth:ReadLogs berth:ReadUsage berth:DescribeLoad berth:DescribeNames berth:Explain \
-    berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup";
+    berth:DescribeDrains berth:DescribeVolumes berth:ListCapacityGroups berth:DescribeCapacityGroup \
+    berth:ListJobs berth:DescribeJob";
 
 /// Reading what belongs to no cluster, except the values of secrets and parameters, and the versions of launch templates,
 /// whose user data may hold secrets.
 const VIEW_SHARED: &str = "ecs:ListClusters ecs:DescribeTaskDefinition ecs:ListTaskDefinition* \
     ecs:DescribeDaemonTaskDefinition ecs:ListDaemonTaskDefinitions \
     ecs:DescribeCapacityProviders ecs:ListAccountSettings acm:Describe* acm:List* application-autoscaling:Describe* \
+    cloudformation:Describe* cloudformation:List* route53:Get* route53:List* \
     application-autoscaling:List* cloudwatch:Describe* cloudwatch:Get* cloudwatch:List* codedeploy:Get* \
+    codedeploy:BatchGet* logs:TestMetricFilter \
     codedeploy:List* ec2:DescribeAvailabilityZones ec2:DescribeImages ec2:DescribeInstance* ec2:DescribeLaunchTemplates \
     ec2:DescribeNetworkInterfaces ec2:DescribeRouteTables ec2:DescribeSecurityGroup* ec2:DescribeSubnets \
-    ec2:DescribeTags ec2:DescribeVpcs ecr:Describe* ecr:List* ecr:Get*Policy* \
+    ec2:DescribeAddresses* ec2:DescribeDhcpOptions ec2:Describe*Gateways ec2:DescribeNetworkAcls ec2:DescribePrefixLists \
+    ec2:DescribeTags ec2:DescribeVpc* ecr:Describe* ecr:List* ecr:Get*Policy* \
+    events:DescribeEventBus events:DescribeRule events:ListEventBuses events:ListRule* events:ListTa* \
+    events:TestEventPattern \
     elasticloadbalancing:Describe* logs:Describe* logs:List* \
     secretsmanager:DescribeSecret secretsmanager:List* servicediscovery:Discover* servicediscovery:Get* \
     servicediscovery:List* ssm:DescribeParameters ssm:ListTagsForResource berth:ListControllers \
+    scheduler:Get* scheduler:List* sns:Get* sns:List* \
     autoscaling:Describe* berth:ListReconcilers berth:DescribeSecurityGroups berth:DescribeMachineDrivers";
 
 /// Changing services and tasks.
 const DEPLOY: &str = "ecs:CreateService ecs:UpdateService* ecs:DeleteService ecs:*ExpressGatewayService ecs:*TaskSet \
     ecs:*ServiceDeployment ecs:RunTask ecs:StartTask ecs:StopTask ecs:UpdateTaskProtection ecs:TagResource \
-    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance";
+    ecs:UntagResource application-autoscaling:* berth:RollBackService berth:Rebalance berth:*Job";
 
 /// Creating what a service needs outside its cluster, and what has no owner.
 const CREATE_SHARED: &str =
@@ -66,7 +73,7 @@ const NETWORK: &str =
 /// What only a deployer of all clusters may do.
 const DEPLOY_GLOBAL: &str = "ecs:CreateCluster ecs:DeregisterTaskDefinition ecs:DeleteTaskDefinitions \
     cloudwatch:*Alarm* codedeploy:* ecr:GetAuthorizationToken logs:PutRetentionPolicy logs:TagResource \
-    secretsmanager:TagResource servicediscovery:* ssm:AddTagsToResource";
+    scheduler:* secretsmanager:TagResource servicediscovery:* ssm:AddTagsToResource";
 
 /// Pushing, pulling and deleting images, but not sharing them or deleting their repository.
 const IMAGES: &str = "ecr:CreateRepository ecr:BatchCheckLayerAvailability ecr:*LayerUpload ecr:UploadLayerPart \

@@ -1,4 +1,4 @@
-//! Validation of IAM requests: roles, identity providers, and the checks that all entities share.
+//! Validation of IAM requests: roles, and the checks that all entities share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use crate::core::error::{ApiError, Exception};
 use crate::core::page::Page;
 use crate::core::tag;
 use crate::iam::entity::Header;
-use crate::iam::limits::{IDENTITY_PROVIDERS, ROLES, TRUST_SIZE, WHITE_SPACE_FACTOR};
+use crate::iam::limits::{ROLES, TRUST_SIZE, WHITE_SPACE_FACTOR};
 use crate::iam::policy::{Document, Kind};
-use crate::iam::{self, IdentityProvider, Role};
+use crate::iam::{self, Role};
 use crate::state::State;
 use crate::validate::{Accepted, Admission};
 
@@ -20,6 +20,8 @@ pub mod group;
 pub mod identity;
 pub mod instance_profile;
 pub mod managed_policy;
+pub mod provider;
+pub mod service_linked;
 pub mod simulation;
 pub mod user;
 
@@ -33,10 +35,6 @@ const PAGE: i32 = 100;
 const LONGEST_PAGE: i32 = 1_000;
 /// How long sessions may last at most. Source: IAM API, `CreateRole`.
 const SESSION_S: std::ops::RangeInclusive<i32> = 3_600..=43_200;
-/// Of an identity provider. Source: IAM API, `CreateOpenIDConnectProvider`.
-const AUDIENCES: usize = 100;
-const URL_LENGTH: usize = 255;
-const THUMBPRINTS: usize = 5;
 
 /// CreateRole.
 pub fn create_role(
@@ -104,65 +102,6 @@ pub fn delete_role(request: &pb::DeleteRoleRequest, view: &State) -> Accepted<()
         return Err(conflict("Cannot delete entity, must remove roles from instance profile first."));
     }
     Ok(((), Command::DeleteRole(role.name.clone())))
-}
-
-/// CreateOpenIDConnectProvider.
-pub fn create_provider(
-    request: &pb::CreateOpenIdConnectProviderRequest,
-    view: &State,
-    admission: &Admission,
-) -> Accepted<String> {
-    let url = request.url();
-    let place = url.strip_prefix("https://").map(|place| place.trim_end_matches('/'));
-    let is_plain = |place: &&str| {
-        let is_allowed = |char: char| char.is_ascii_alphanumeric() || ".-_/:~".contains(char);
-        !place.is_empty()
-            && !place.starts_with(['/', ':'])
-            && place.len() <= URL_LENGTH
-            && place.chars().all(is_allowed)
-    };
-    let place = place.filter(is_plain).ok_or_else(|| {
-        ApiError::invalid(format!("The URL {url:?} is not valid: https://, a host, and no query, of at most {URL_LENGTH} characters."))
-    })?;
-    if view.identity_provider(place).is_some() {
-        let text = format!("Provider with url {url} already exists.");
-        return Err(ApiError::new(Exception::EntityAlreadyExists, text));
-    }
-    let (audiences, thumbprints) = (&request.client_ids, &request.thumbprints);
-    if view.identity_providers().count() >= IDENTITY_PROVIDERS
-        || audiences.len() > AUDIENCES
-        || thumbprints.len() > THUMBPRINTS
-    {
-        let text = format!(
-            "At most {IDENTITY_PROVIDERS} providers, {AUDIENCES} client ids and {THUMBPRINTS} thumbprints of each are kept."
-        );
-        return Err(ApiError::new(Exception::LimitExceeded, text));
-    }
-    if let Some(long) =
-        audiences.iter().chain(thumbprints).find(|text| text.is_empty() || text.len() > URL_LENGTH)
-    {
-        return Err(ApiError::invalid(format!("{long:?} has not 1 to {URL_LENGTH} characters.")));
-    }
-    let provider = IdentityProvider {
-        place: place.to_owned(),
-        audiences: audiences.iter().cloned().collect(),
-        thumbprints: thumbprints.clone(),
-        created_at: admission.now,
-        tags: tags(&request.tags)?,
-    };
-    Ok((provider.place.clone(), Command::PutIdentityProvider(Box::new(provider))))
-}
-
-/// The identity provider of an ARN.
-pub fn provider<'a>(arn: &str, view: &'a State) -> Result<&'a IdentityProvider, ApiError> {
-    let mut all = view.identity_providers();
-    let found = all.find(|provider| view.scope().identity_provider(&provider.place) == arn);
-    found.ok_or_else(|| missing(format!("OpenIDConnect Provider not found for arn {arn}")))
-}
-
-/// DeleteOpenIDConnectProvider.
-pub fn delete_provider(request: &pb::DeleteOpenIdConnectProviderRequest, view: &State) -> Accepted<()> {
-    Ok(((), Command::DeleteIdentityProvider(provider(request.arn(), view)?.place.clone())))
 }
 
 /// One page of items that are sorted by `key`. The marker is the key of the last item.

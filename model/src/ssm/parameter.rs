@@ -44,6 +44,9 @@ pub struct ParameterVersion {
     /// Names that were given to it. Each is on one version of a parameter at a time.
     #[serde(default)]
     pub labels: Vec<String>,
+    /// A regular expression that this value matches, and later ones unless they set another. Empty: none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub allowed_pattern: String,
 }
 
 /// A parameter.
@@ -132,6 +135,7 @@ mod tests {
             kind: ParameterType::String,
             sealed_value: Vec::new(),
             description: String::new(),
+            allowed_pattern: String::new(),
             key_id: String::new(),
             tier: String::new(),
             data_type: String::new(),

@@ -10,6 +10,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::Value;
 
 use super::super::schema::{Index, Many, Member, Schema, Shape, Spellings};
+use super::empty;
 
 /// Why a document is not the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +58,12 @@ impl Reader {
                 self.at(name, |reader| reader.member(member, value, out))?;
             } else if message.absent(name).is_some_and(|absent| !absent.accepts(value)) {
                 return Err(Mistake::Constraint(format!("The parameter {name} is not supported.")));
+            }
+        }
+        if message.records_empty {
+            let pointers = empty::find(self.schema, index, value);
+            if !pointers.is_empty() {
+                put_bytes(empty::FIELD, pointers.as_bytes(), out);
             }
         }
         Ok(())

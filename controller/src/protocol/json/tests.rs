@@ -60,6 +60,28 @@ fn an_empty_list_clears_where_absent_would_leave() {
 }
 
 #[test]
+fn empty_values_of_a_task_definition_read_back_as_given() {
+    let container = json!({
+        "dockerLabels": {}, "links": [], "linuxParameters": {"capabilities": {"add": [], "drop": ["ALL"]}},
+        "environment": [], "mountPoints": [], "portMappings": [], "systemControls": [], "volumesFrom": [],
+    });
+    let document = json!({"containerDefinitions": [null, {"name": "plain"}, container], "tags": []});
+    let request: pb::RegisterTaskDefinitionRequest =
+        from_json("RegisterTaskDefinitionRequest", &document).unwrap();
+    let invalid =
+        "/ /family /containerDefinitions/7/links /containerDefinitions/0/x /containerDefinitions/0/image";
+    let stored = pb::TaskDefinition {
+        empty_fields: Some(format!("{} {invalid}", request.empty_fields())),
+        container_definitions: request.container_definitions,
+        ..Default::default()
+    };
+    let shown = to_json("TaskDefinition", &stored);
+    assert_eq!(shown["containerDefinitions"][1], container);
+    assert_eq!(shown["containerDefinitions"][0].as_object().unwrap().len(), 6, "{shown}");
+    assert!(shown.get("emptyFields").is_none() && shown.get("family").is_none());
+}
+
+#[test]
 fn members_of_another_kind_are_named() {
     let rows = [
         (json!({"count": "1"}), "STRING_VALUE cannot be converted to Integer at 'count'"),

@@ -10,6 +10,7 @@ use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::super::schema::{Index, Many, Member, Schema, Shape};
+use super::empty;
 
 /// How a time is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,9 +85,14 @@ impl Writer {
     fn message(&self, index: Index, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
         let message = self.schema.at(index);
         let (mut object, mut rest) = (Object::default(), bytes);
+        let (start, mut pointers) = (out.len(), None);
         out.push(b'{');
         while rest.has_remaining() {
             let (number, wire) = decode_key(&mut rest)?;
+            if message.records_empty && number == empty::FIELD {
+                pointers = Some(take(&mut rest)?);
+                continue;
+            }
             let Some((place, member)) = message.by_number(number) else {
                 skip_field(wire, number, &mut rest, DecodeContext::default())?;
                 continue;
@@ -102,6 +108,13 @@ impl Writer {
             }
         }
         out.push(b'}');
+        if let Some(pointers) = pointers
+            && let Ok(mut document) = serde_json::from_slice(&out[start..])
+        {
+            empty::restore(self.schema, index, &mut document, &String::from_utf8_lossy(pointers));
+            out.truncate(start);
+            self::number(document, out);
+        }
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Lifecycle hooks, warm pools, load balancers and notifications of groups. Berth has none, but Terraform lists them.
 
+use berth_model::autoscaling::validate::balancer::{self, List};
 use berth_model::autoscaling::validate::{bounds, find};
 use berth_proto::asg::v1 as pb;
 use berth_proto::asg::v1::attachments_server::Attachments;
@@ -49,8 +50,12 @@ impl Attachments for Handlers {
     ) -> Answer<pb::DescribeLoadBalancersResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
-            find(request.auto_scaling_group_name(), view)?;
-            Ok(pb::DescribeLoadBalancersResponse::default())
+            let names = &find(request.auto_scaling_group_name(), view)?.spec.load_balancer_names;
+            let shown = |name: &String| pb::LoadBalancerState {
+                load_balancer_name: Some(name.clone()),
+                state: Some("Added".to_owned()),
+            };
+            Ok(pb::DescribeLoadBalancersResponse { load_balancers: names.iter().map(shown).collect() })
         });
         response.await
     }
@@ -61,10 +66,92 @@ impl Attachments for Handlers {
     ) -> Answer<pb::DescribeLoadBalancerTargetGroupsResponse> {
         let response = self.read(request, |request, view| {
             bounds(request.next_token.as_deref(), request.max_records)?;
-            find(request.auto_scaling_group_name(), view)?;
-            Ok(pb::DescribeLoadBalancerTargetGroupsResponse::default())
+            let arns = &find(request.auto_scaling_group_name(), view)?.spec.target_group_arns;
+            let shown = |arn: &String| pb::LoadBalancerTargetGroupState {
+                load_balancer_target_group_arn: Some(arn.clone()),
+                state: Some("Added".to_owned()),
+            };
+            Ok(pb::DescribeLoadBalancerTargetGroupsResponse {
+                load_balancer_target_groups: arns.iter().map(shown).collect(),
+            })
         });
         response.await
+    }
+
+    async fn attach_load_balancers(
+        &self,
+        request: Request<pb::AttachLoadBalancersRequest>,
+    ) -> Answer<pb::AttachLoadBalancersResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| {
+                balancer::change(
+                    request.auto_scaling_group_name(),
+                    List::Classic,
+                    (&request.load_balancer_names, &[]),
+                    view,
+                )
+            },
+            |(), _| Ok(pb::AttachLoadBalancersResponse {}),
+        );
+        changed.await
+    }
+
+    async fn detach_load_balancers(
+        &self,
+        request: Request<pb::DetachLoadBalancersRequest>,
+    ) -> Answer<pb::DetachLoadBalancersResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| {
+                balancer::change(
+                    request.auto_scaling_group_name(),
+                    List::Classic,
+                    (&[], &request.load_balancer_names),
+                    view,
+                )
+            },
+            |(), _| Ok(pb::DetachLoadBalancersResponse {}),
+        );
+        changed.await
+    }
+
+    async fn attach_load_balancer_target_groups(
+        &self,
+        request: Request<pb::AttachLoadBalancerTargetGroupsRequest>,
+    ) -> Answer<pb::AttachLoadBalancerTargetGroupsResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| {
+                balancer::change(
+                    request.auto_scaling_group_name(),
+                    List::TargetGroups,
+                    (&request.target_group_arns, &[]),
+                    view,
+                )
+            },
+            |(), _| Ok(pb::AttachLoadBalancerTargetGroupsResponse {}),
+        );
+        changed.await
+    }
+
+    async fn detach_load_balancer_target_groups(
+        &self,
+        request: Request<pb::DetachLoadBalancerTargetGroupsRequest>,
+    ) -> Answer<pb::DetachLoadBalancerTargetGroupsResponse> {
+        let changed = self.change(
+            request,
+            |request, view, _| {
+                balancer::change(
+                    request.auto_scaling_group_name(),
+                    List::TargetGroups,
+                    (&[], &request.target_group_arns),
+                    view,
+                )
+            },
+            |(), _| Ok(pb::DetachLoadBalancerTargetGroupsResponse {}),
+        );
+        changed.await
     }
 
     async fn describe_notification_configurations(

@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![
         pb::attachments_server::AttachmentsServer,
         pb::groups_server::GroupsServer,
+        pb::launch_configurations_server::LaunchConfigurationsServer,
         pb::policies_server::PoliciesServer
     ],
     permissions: super::permissions::declare,
@@ -51,6 +52,13 @@ request_scope! {
     DescribeWarmPoolRequest,
     DescribeTrafficSourcesRequest,
     DescribeLoadBalancersRequest,
+    CreateLaunchConfigurationRequest,
+    DescribeLaunchConfigurationsRequest,
+    DeleteLaunchConfigurationRequest,
+    AttachLoadBalancersRequest,
+    DetachLoadBalancersRequest,
+    AttachLoadBalancerTargetGroupsRequest,
+    DetachLoadBalancerTargetGroupsRequest,
     DescribeLoadBalancerTargetGroupsRequest,
     DescribeNotificationConfigurationsRequest,
 }

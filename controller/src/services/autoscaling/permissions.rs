@@ -16,6 +16,10 @@ macro_rules! define {
         $needs.keys("autoscaling:VPCZoneIdentifiers", subnets.filter(|id| !id.is_empty()));
         $needs.on(group($request.auto_scaling_group_name(), $needs.view));
         launch($request.launch_template.as_ref(), $request.mixed_instances_policy.as_ref(), $needs);
+        if !$request.launch_configuration_name().is_empty() {
+            $needs.key("autoscaling:LaunchConfigurationName", $request.launch_configuration_name());
+            $needs.key("berth:host-access", true);
+        }
     }};
 }
 
@@ -37,6 +41,7 @@ pub(super) fn declare(operations: &mut Operations) {
     ]);
     groups(operations);
     instances_and_tags(operations);
+    super::configuration::declare(operations);
     super::scaling::declare(operations);
 }
 
@@ -73,6 +78,10 @@ fn groups(operations: &mut Operations) {
         SetDesiredCapacityRequest
             | SuspendProcessesRequest
             | ResumeProcessesRequest
+            | AttachLoadBalancersRequest
+            | DetachLoadBalancersRequest
+            | AttachLoadBalancerTargetGroupsRequest
+            | DetachLoadBalancerTargetGroupsRequest
             | EnableMetricsCollectionRequest
             | DisableMetricsCollectionRequest
             | CancelInstanceRefreshRequest

@@ -10,11 +10,17 @@ use super::render::{tags, task_definition as render};
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
 
+const EMPTY_FIELDS_LEVEL: u32 = 16;
+
 impl TaskDefinitions for Handlers {
     async fn register_task_definition(
         &self,
-        request: Request<pb::RegisterTaskDefinitionRequest>,
+        mut request: Request<pb::RegisterTaskDefinitionRequest>,
     ) -> Answer<pb::RegisterTaskDefinitionResponse> {
+        // An older controller would drop the field from its copy, and the definition works without it.
+        if self.shared().parts.consensus.view().level() < EMPTY_FIELDS_LEVEL {
+            request.get_mut().empty_fields = None;
+        }
         self.change(
             request,
             |request, view, admission| validate::register(request, view, admission),

@@ -22,6 +22,7 @@ pub(super) fn declare(operations: &mut Operations) {
         "ListVirtualMFADevices",
         "SimulateCustomPolicy",
         "GetContextKeysForCustomPolicy",
+        "GetServiceLinkedRoleDeletionStatus",
     ]);
     roles(operations);
     users(operations);
@@ -47,6 +48,7 @@ fn roles(operations: &mut Operations) {
             | DeleteRolePolicyRequest
             | ListRolePoliciesRequest
             | DeleteRolePermissionsBoundaryRequest
+            | DeleteServiceLinkedRoleRequest
             | ListRoleTagsRequest,
         |request, needs| {
             needs.on(role(request.role_name(), needs.deployment));
@@ -72,6 +74,11 @@ fn roles(operations: &mut Operations) {
         needs.optional_key(BOUNDARY, request.permissions_boundary.as_ref());
         let new = named("role", request.path.as_deref(), request.role_name(), needs.deployment);
         create(new, "iam:TagRole", &request.tags, needs);
+    });
+    declare!(operations, CreateServiceLinkedRoleRequest, |request, needs| {
+        let (path, name) = validate::service_linked::path_and_name(request).unwrap_or_default();
+        needs.key("iam:AWSServiceName", request.aws_service_name());
+        needs.on(named("role", Some(&path), &name, needs.deployment));
     });
 }
 
@@ -265,6 +272,41 @@ fn providers(operations: &mut Operations) {
     operations.add::<pb::GetOpenIdConnectProviderRequest>("GetOpenIDConnectProvider", |request, needs| {
         needs.on(provider(request.arn(), needs.deployment));
     });
+    operations.add::<pb::AddClientIdToOpenIdConnectProviderRequest>(
+        "AddClientIDToOpenIDConnectProvider",
+        |request, needs| {
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
+    operations.add::<pb::RemoveClientIdFromOpenIdConnectProviderRequest>(
+        "RemoveClientIDFromOpenIDConnectProvider",
+        |request, needs| {
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
+    operations.add::<pb::UpdateOpenIdConnectProviderThumbprintRequest>(
+        "UpdateOpenIDConnectProviderThumbprint",
+        |request, needs| {
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
+    operations.add::<pb::TagOpenIdConnectProviderRequest>("TagOpenIDConnectProvider", |request, needs| {
+        request_tags(&request.tags, needs);
+        needs.on(provider(request.arn(), needs.deployment));
+    });
+    operations.add::<pb::UntagOpenIdConnectProviderRequest>(
+        "UntagOpenIDConnectProvider",
+        |request, needs| {
+            needs.tag_keys(&request.tag_keys);
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
+    operations.add::<pb::ListOpenIdConnectProviderTagsRequest>(
+        "ListOpenIDConnectProviderTags",
+        |request, needs| {
+            needs.on(provider(request.arn(), needs.deployment));
+        },
+    );
     operations.add::<pb::DeleteOpenIdConnectProviderRequest>(
         "DeleteOpenIDConnectProvider",
         |request, needs| {
@@ -338,7 +380,8 @@ fn policy(arn: &str, view: &State) -> Resource {
 }
 
 fn provider(arn: &str, view: &State) -> Resource {
-    Resource::new(arn).tags(validate::provider(arn, view).into_iter().flat_map(|provider| &provider.tags))
+    Resource::new(arn)
+        .tags(validate::provider::find(arn, view).into_iter().flat_map(|provider| &provider.tags))
 }
 
 /// The principal of a simulation, whose ARN may lack the path or name an access key.

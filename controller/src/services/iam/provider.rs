@@ -1,11 +1,11 @@
 //! The handlers of identity providers.
 
-use berth_model::iam::validate;
+use berth_model::iam::validate::provider;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::identity_providers_server::IdentityProviders;
 use tonic::Request;
 
-use super::macros::changes;
+use super::macros::{changes, paged, reads};
 use super::render;
 use crate::api::error::Error;
 use crate::api::handlers::{Answer, Handlers};
@@ -15,8 +15,7 @@ impl IdentityProviders for Handlers {
         &self,
         request: Request<pb::CreateOpenIdConnectProviderRequest>,
     ) -> Answer<pb::CreateOpenIdConnectProviderResponse> {
-        let create =
-            |request: &_, view: &_, admission: &mut _| validate::create_provider(request, view, admission);
+        let create = |request: &_, view: &_, admission: &mut _| provider::create(request, view, admission);
         let answer = self.change(request, create, |place, view| {
             let provider = view.identity_provider(&place).ok_or(Error::Vanished("the identity provider"))?;
             let arn = Some(view.scope().identity_provider(&place));
@@ -30,7 +29,7 @@ impl IdentityProviders for Handlers {
         request: Request<pb::GetOpenIdConnectProviderRequest>,
     ) -> Answer<pb::GetOpenIdConnectProviderResponse> {
         let answer = self.read(request, |request, view| {
-            let provider = validate::provider(request.arn(), view)?;
+            let provider = provider::find(request.arn(), view)?;
             Ok(pb::GetOpenIdConnectProviderResponse {
                 url: Some(provider.place.clone()),
                 client_ids: provider.audiences.iter().cloned().collect(),
@@ -57,6 +56,27 @@ impl IdentityProviders for Handlers {
 
     changes! {
         delete_open_id_connect_provider(DeleteOpenIdConnectProviderRequest) -> DeleteOpenIdConnectProviderResponse =
-            |request, view| validate::delete_provider(request, view);
+            |request, view| provider::delete(request, view);
+        add_client_id_to_open_id_connect_provider(AddClientIdToOpenIdConnectProviderRequest)
+            -> AddClientIdToOpenIdConnectProviderResponse =
+            |request, view| provider::update(request.arn(), view, |it| it.audiences.extend([request.client_id().to_owned()]));
+        remove_client_id_from_open_id_connect_provider(RemoveClientIdFromOpenIdConnectProviderRequest)
+            -> RemoveClientIdFromOpenIdConnectProviderResponse =
+            |request, view| provider::update(request.arn(), view, |it| it.audiences.retain(|id| id != request.client_id()));
+        update_open_id_connect_provider_thumbprint(UpdateOpenIdConnectProviderThumbprintRequest)
+            -> UpdateOpenIdConnectProviderThumbprintResponse =
+            |request, view| provider::update(request.arn(), view, |it| it.thumbprints.clone_from(&request.thumbprints));
+        tag_open_id_connect_provider(TagOpenIdConnectProviderRequest) -> TagOpenIdConnectProviderResponse =
+            |request, view| provider::tag(request.arn(), &request.tags, &[], view);
+        untag_open_id_connect_provider(UntagOpenIdConnectProviderRequest) -> UntagOpenIdConnectProviderResponse =
+            |request, view| provider::tag(request.arn(), &[], &request.tag_keys, view);
+    }
+
+    reads! {
+        list_open_id_connect_provider_tags(ListOpenIdConnectProviderTagsRequest) -> ListOpenIdConnectProviderTagsResponse =
+            |request, view| {
+                let tags = render::tags(&provider::find(request.arn(), view)?.tags);
+                paged!(ListOpenIdConnectProviderTagsResponse.tags, request, tags, |tag: &pb::Tag| tag.key().to_owned(), |tag| tag)
+            };
     }
 }

@@ -2,6 +2,7 @@
 
 use berth_model::iam::validate;
 use berth_model::iam::validate::identity::Identity;
+use berth_model::iam::validate::service_linked;
 use berth_proto::iam::v1 as pb;
 use berth_proto::iam::v1::roles_server::Roles;
 use tonic::Request;
@@ -35,6 +36,40 @@ impl Roles for Handlers {
             },
         );
         updated.await
+    }
+
+    async fn create_service_linked_role(
+        &self,
+        request: Request<pb::CreateServiceLinkedRoleRequest>,
+    ) -> Answer<pb::CreateServiceLinkedRoleResponse> {
+        let created = self.change(request, service_linked::create, |created, view| {
+            let role = view.role(&created).ok_or(Error::Vanished("the role"))?;
+            Ok(pb::CreateServiceLinkedRoleResponse { role: Some(render::role(role, view)) })
+        });
+        created.await
+    }
+
+    async fn delete_service_linked_role(
+        &self,
+        request: Request<pb::DeleteServiceLinkedRoleRequest>,
+    ) -> Answer<pb::DeleteServiceLinkedRoleResponse> {
+        let deleted = self.change(
+            request,
+            |request, view, _| service_linked::delete(request, view),
+            |task, _| Ok(pb::DeleteServiceLinkedRoleResponse { deletion_task_id: Some(task) }),
+        );
+        deleted.await
+    }
+
+    async fn get_service_linked_role_deletion_status(
+        &self,
+        request: Request<pb::GetServiceLinkedRoleDeletionStatusRequest>,
+    ) -> Answer<pb::GetServiceLinkedRoleDeletionStatusResponse> {
+        let read = self.read(request, |request, _| {
+            let status = service_linked::deletion_status(request.deletion_task_id())?;
+            Ok(pb::GetServiceLinkedRoleDeletionStatusResponse { status: Some(status.to_owned()) })
+        });
+        read.await
     }
 
     changes! {

@@ -281,6 +281,7 @@ fn history(known: &Parameter, version: &ParameterVersion, value: String) -> pb::
         tier: Some(version.tier.clone()),
         data_type: Some(version.data_type.clone()),
         labels: version.labels.clone(),
+        allowed_pattern: given(&version.allowed_pattern),
     }
 }
 
@@ -297,5 +298,6 @@ fn metadata(known: &Parameter, view: &State) -> pb::ParameterMetadata {
         version: i64::try_from(latest.version).ok(),
         tier: Some(latest.tier.clone()),
         data_type: Some(latest.data_type.clone()),
+        allowed_pattern: given(&latest.allowed_pattern),
     }
 }

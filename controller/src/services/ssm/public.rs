@@ -1,4 +1,4 @@
-//! AWS's public parameters that name the ECS-optimised images. They are computed, and the same in every region.
+//! AWS's public parameters that name the ECS-optimised images and Fluent Bit. They are computed, and the same in every region.
 
 use berth_model::core::error::ApiError;
 use berth_model::core::page::{self, Order};
@@ -15,7 +15,7 @@ const RESULTS: usize = 10;
 /// The public parameter that a name or an ARN refers to.
 pub(super) fn get(reference: &str, view: &State) -> Option<pb::Parameter> {
     let name = image::public_name(reference)?;
-    Some(render(name.to_owned(), image::parameter(name)?, view))
+    Some(render(name.to_owned(), image::parameter(name).or_else(|| fluent_bit(name))?, view))
 }
 
 /// GetParametersByPath, for a path below `/aws/service/`.
@@ -34,6 +34,15 @@ pub(super) fn by_path(
     let page = bounds.cut(found, Order::Ascending, |(name, _)| name.clone());
     let parameters = page.items.into_iter().map(|(name, value)| render(name, value, view)).collect();
     Ok(pb::GetParametersByPathResponse { parameters, next_token: page.next_token })
+}
+
+/// `/aws/service/aws-for-fluent-bit/TAG` is that tag of AWS's public image.
+fn fluent_bit(name: &str) -> Option<String> {
+    let tag = name.strip_prefix("/aws/service/aws-for-fluent-bit/")?;
+    let release = tag.strip_prefix("init-").unwrap_or(tag);
+    let is_version = release.split('.').all(|part| part.parse::<u32>().is_ok());
+    (is_version || ["stable", "latest"].contains(&release))
+        .then(|| format!("public.ecr.aws/aws-observability/aws-for-fluent-bit:{tag}"))
 }
 
 fn render(name: String, value: String, view: &State) -> pb::Parameter {

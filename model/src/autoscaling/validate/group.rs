@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use berth_proto::asg::v1 as pb;
 
+use super::balancer::{self, List};
 use super::{changeable, check_removable, find, launch, number, put, required, settings, tag};
 use crate::autoscaling::limits::{GROUP_SIZE, GROUPS};
 use crate::autoscaling::{self, Drivers, Group, SetDesired, view};
@@ -34,8 +35,11 @@ pub fn create(
     check_new(&name, view)?;
     required("MinSize", request.min_size)?;
     required("MaxSize", request.max_size)?;
-    if request.launch_template.is_none() && request.mixed_instances_policy.is_none() {
-        let message = "Valid requests must contain either LaunchTemplate or MixedInstancesPolicy.";
+    if request.launch_template.is_none()
+        && request.mixed_instances_policy.is_none()
+        && request.launch_configuration_name().is_empty()
+    {
+        let message = "Valid requests must contain either LaunchTemplate or MixedInstancesPolicy, or a LaunchConfigurationName.";
         return Err(ApiError::invalid(message));
     }
     let id = uuid(admission.ids.number());
@@ -43,6 +47,8 @@ pub fn create(
     tag::set(&mut group, &request.tags)?;
     tag::interpret(&mut group, view, drivers)?;
     change(&mut group, &as_update(request), view, drivers)?;
+    balancer::edit(&mut group, List::Classic, &request.load_balancer_names, &[])?;
+    balancer::edit(&mut group, List::TargetGroups, &request.target_group_arns, &[])?;
     Ok((name, admit(group, view, drivers)?))
 }
 
@@ -131,7 +137,7 @@ pub fn admit(group: Group, view: &State, drivers: &Drivers) -> Result<Command, A
     }
     let resolved = view::launch::resolve(&group, view, drivers).map_err(ApiError::invalid)?;
     view::launch::check_new_types(&group, view, drivers).map_err(ApiError::invalid)?;
-    launch::check_offered(&group.zones, &resolved)?;
+    launch::check_offered(&group, &resolved, view, drivers)?;
     Ok(put(group))
 }
 
@@ -160,6 +166,7 @@ fn as_update(request: &pb::CreateAutoScalingGroupRequest) -> pb::UpdateAutoScali
     pb::UpdateAutoScalingGroupRequest {
         auto_scaling_group_name: request.auto_scaling_group_name,
         launch_template: request.launch_template,
+        launch_configuration_name: request.launch_configuration_name,
         mixed_instances_policy: request.mixed_instances_policy,
         min_size: request.min_size,
         max_size: request.max_size,
@@ -196,6 +203,7 @@ fn change(
         request.mixed_instances_policy.as_ref(),
         view,
     )?;
+    launch::set_configuration(group, request, view)?;
     launch::set_zones(group, request, view, drivers)
 }
 

@@ -20,13 +20,16 @@ pub fn find<'a>(
         ApiError::new(error.into(), text)
     };
     let templates = view.launch_templates();
+    let is_visible = |template: &&Arc<LaunchTemplate>| template.configuration.is_none();
     match (id.filter(given), name.filter(given)) {
-        (Some(id), None) => {
-            templates.by_id(id).ok_or_else(|| missing(Ec2Error::TemplateIdNotFound, "ID", id))
-        }
-        (None, Some(name)) => {
-            templates.by_name(name).ok_or_else(|| missing(Ec2Error::TemplateNameNotFound, "name", name))
-        }
+        (Some(id), None) => templates
+            .by_id(id)
+            .filter(is_visible)
+            .ok_or_else(|| missing(Ec2Error::TemplateIdNotFound, "ID", id)),
+        (None, Some(name)) => templates
+            .by_name(name)
+            .filter(is_visible)
+            .ok_or_else(|| missing(Ec2Error::TemplateNameNotFound, "name", name)),
         (None, None) | (Some(_), Some(_)) => {
             Err(ApiError::invalid("Specify either LaunchTemplateId or LaunchTemplateName, but not both."))
         }

@@ -231,6 +231,7 @@ fn draft(request: &pb::RegisterTaskDefinitionRequest) -> pb::TaskDefinition {
         ephemeral_storage: request.ephemeral_storage,
         enable_fault_injection: request.enable_fault_injection,
         trusted_execution_configuration: request.trusted_execution_configuration.clone(),
+        empty_fields: given(request.empty_fields.as_ref()),
         ..pb::TaskDefinition::default()
     }
 }

@@ -121,3 +121,22 @@ fn an_older_controller_cannot_read_a_limited_key_as_an_administrator() {
         assert_eq!(old, (level == 0).then_some(OldRole::Admin), "{role} {lifetime_s:?}");
     }
 }
+
+#[test]
+fn a_removed_client_id_does_not_return_with_a_concurrent_update() {
+    let mut world = World::new();
+    let request = pb::CreateOpenIdConnectProviderRequest {
+        url: Some("https://ci.example.com".into()),
+        client_ids: vec!["old".into()],
+        ..Default::default()
+    };
+    let admission = world.admission();
+    let (place, command) = super::provider::create(&request, &world.state, &admission).unwrap();
+    world.apply(command);
+    let arn = world.state.scope().identity_provider(&place);
+    let (_, tagging) = super::provider::tag(&arn, &[], &["team".into()], &world.state).unwrap();
+    world
+        .apply(super::provider::update(&arn, &world.state, |provider| provider.audiences.clear()).unwrap().1);
+    assert!(world.try_apply(tagging).is_err());
+    assert!(world.state.identity_provider(&place).unwrap().audiences.is_empty());
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use berth_proto::ssm::v1 as pb;
+use regex::RegexBuilder;
 
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
@@ -28,6 +29,8 @@ const NAMES: usize = 10;
 /// Source: SSM API, `MaxResults`.
 const RESULTS: usize = 10;
 const DESCRIBED: usize = 50;
+/// The compiled size of an `AllowedPattern`, which bounds the time of a match.
+const PATTERN_BYTES: usize = 4 << 20;
 
 const STANDARD: &str = "Standard";
 const ADVANCED: &str = "Advanced";
@@ -103,9 +106,6 @@ pub fn put(
         let text = format!("The limit of {PARAMETERS} parameters is reached.");
         return Err(ApiError::new(Exception::ParameterLimitExceeded, text));
     }
-    if request.allowed_pattern.as_deref().is_some_and(|pattern| !pattern.is_empty()) {
-        return Err(validation("AllowedPattern is not supported: values are not validated."));
-    }
     if !matches!(request.policies(), "" | "[]" | "[{}]") {
         return Err(validation("Policies are not supported: a parameter exists until it is deleted."));
     }
@@ -125,6 +125,8 @@ pub fn put(
         given.clone().or_else(|| before.map(|before| of(before).clone())).unwrap_or_default()
     };
     let data_type = kept(&request.data_type, |before| &before.data_type);
+    let allowed_pattern = kept(&request.allowed_pattern, |before| &before.allowed_pattern);
+    check_pattern(&allowed_pattern, request.value())?;
     let put = PutParameter {
         name: name.to_owned(),
         tags: tags::parse(&request.tags)?,
@@ -139,9 +141,29 @@ pub fn put(
             written_at: admission.now,
             written_by: admission.principal.clone(),
             labels: Vec::new(),
+            allowed_pattern,
         },
     };
     Ok(((version, tier), Command::PutParameter(Box::new(put))))
+}
+
+/// The whole value must match. The message does not repeat the value, which may be secret.
+fn check_pattern(pattern: &str, value: &str) -> Result<(), ApiError> {
+    if pattern.is_empty() {
+        return Ok(());
+    }
+    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(PATTERN_BYTES).build();
+    // On its own first: `a)(b` is valid only inside the group.
+    let whole = compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$"))).map_err(|_| {
+        let text = "AllowedPattern is not a valid regular expression, or is too complex. Lookaround and \
+                    backreferences are not supported.";
+        ApiError::new(Exception::InvalidAllowedPattern, text)
+    })?;
+    if whole.is_match(value) {
+        return Ok(());
+    }
+    let text = format!("The parameter value does not match the allowed pattern {pattern}.");
+    Err(ApiError::new(Exception::ParameterPatternMismatch, text))
 }
 
 /// Whether there is room for another value: the oldest goes for it, unless somebody gave it a label.

@@ -28,6 +28,8 @@ use crate::volume;
 
 /// Source: ECS API, `CreateService.clientToken`.
 const TOKEN_LENGTH: usize = 36;
+/// Source: IAM API, `Role.Arn`.
+const ROLE_LENGTH: usize = 2_048;
 /// Generation of a service that nobody has updated.
 const FIRST_GENERATION: u64 = 1;
 
@@ -176,7 +178,6 @@ fn extras(request: &pb::CreateServiceRequest) -> Extras<'_> {
         controller: request.deployment_controller.as_ref(),
         lattice: &request.vpc_lattice_configurations,
         monitoring: request.monitoring.as_ref(),
-        role: request.role.as_deref(),
         grace_period_seconds: request.health_check_grace_period_seconds,
     }
 }
@@ -210,7 +211,6 @@ fn check_external(request: &pb::CreateServiceRequest) -> Result<(), ApiError> {
         (request.task_definition.as_deref().is_some_and(|text| !text.is_empty()), "taskDefinition"),
         (request.network_configuration.is_some(), "networkConfiguration"),
         (request.platform_version.is_some(), "platformVersion"),
-        (request.deployment_configuration.is_some(), "deploymentConfiguration"),
     ];
     match given.into_iter().find(|(is_given, _)| *is_given) {
         None => Ok(()),
@@ -237,6 +237,7 @@ fn build(
     let defaults = if is_daemon { daemon::BOUNDS } else { DeploymentBounds::default() };
     let parsed = deployment::parse(request.deployment_configuration.as_ref(), None, defaults, view)?;
     let controller = controller(request)?;
+    parsed.check_controller(controller)?;
     let desired_count = if is_daemon {
         daemon::check_controller(controller)?;
         daemon::check(request.desired_count, &request.placement_strategy, parsed.bounds)?;
@@ -265,6 +266,7 @@ fn build(
         network_configuration: launch::echo(request.network_configuration.as_ref()),
         load_balancers: request.load_balancers.clone(),
         service_registries: request.service_registries.clone(),
+        role_arn: role_arn(request.role(), view)?,
         service_connect_configuration: connected,
         restart_policy: restart_policy(request.restart_policy, !is_daemon && controller == Controller::Ecs)?,
         health_check_grace_period_seconds: Some(request.health_check_grace_period_seconds()),
@@ -310,6 +312,19 @@ fn build(
     let record = NewRecord { id: admission.ids.service_deployment(), images: BTreeMap::new() };
     service.begin_record(&record, now);
     Ok(service)
+}
+
+/// The ARN of the role that is given by name, path or ARN. It has no effect: Berth registers targets itself.
+fn role_arn(role: &str, view: &State) -> Result<Option<String>, ApiError> {
+    if role.len() > ROLE_LENGTH || !role.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(ApiError::invalid("role must be the name or the ARN of a role."));
+    }
+    Ok(match view.role(role) {
+        _ if role.is_empty() => None,
+        Some(known) => Some(view.scope().role(&known.path, &known.name)),
+        None if role.starts_with("arn:") => Some(role.to_owned()),
+        None => Some(view.scope().role("/", role.trim_start_matches('/'))),
+    })
 }
 
 fn scheduling(is_daemon: bool) -> pb::SchedulingStrategy {

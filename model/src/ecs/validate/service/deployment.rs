@@ -6,6 +6,7 @@ use super::{hook, strategy};
 use crate::core::enums::member;
 use crate::core::error::ApiError;
 use crate::ecs::service::settings::{Alarms, CircuitBreaker, DeploymentSettings, EarlySuccess, Threshold};
+use crate::ecs::service::task_set::Controller;
 use crate::ecs::service::{DeploymentBounds, Service};
 use crate::state::State;
 
@@ -64,6 +65,21 @@ pub(super) fn parse(
     echo.maximum_percent = i32::try_from(bounds.maximum_percent).ok();
     echo.minimum_healthy_percent = i32::try_from(bounds.minimum_healthy_percent).ok();
     Ok(Parsed { bounds, settings, echo })
+}
+
+// === impl Parsed ===
+
+impl Parsed {
+    /// A service with task sets may have the percentages, which tools send by default, but nothing that acts on deployments.
+    pub(super) fn check_controller(&self, controller: Controller) -> Result<(), ApiError> {
+        if controller == Controller::External && self.settings != DeploymentSettings::default() {
+            return Err(ApiError::invalid(
+                "With the EXTERNAL deployment controller, deploymentConfiguration can set only maximumPercent and \
+                 minimumHealthyPercent.",
+            ));
+        }
+        Ok(())
+    }
 }
 
 fn parse_breaker(given: &pb::DeploymentCircuitBreaker) -> Result<Option<CircuitBreaker>, ApiError> {

@@ -13,7 +13,6 @@ pub(super) struct Extras<'a> {
     pub(super) controller: Option<&'a pb::DeploymentController>,
     pub(super) lattice: &'a [pb::VpcLatticeConfiguration],
     pub(super) monitoring: Option<&'a pb::MonitoringConfiguration>,
-    pub(super) role: Option<&'a str>,
     pub(super) grace_period_seconds: Option<i32>,
 }
 
@@ -34,7 +33,6 @@ impl Extras<'_> {
                 self.monitoring.is_some_and(|monitoring| !monitoring.metric_configurations.is_empty()),
                 "A service with monitoring",
             ),
-            (self.role.is_some_and(|role| !role.is_empty()), "A service with a role"),
         ];
         match asked.into_iter().find(|(asked, _)| *asked) {
             Some((_, what)) => Err(unsupported(what)),

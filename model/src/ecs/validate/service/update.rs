@@ -55,16 +55,13 @@ pub(crate) fn deploy(
     }
     extras(request).check()?;
     if service.controller == Controller::External {
-        let is_configured = request.deployment_configuration.is_some();
-        if is_configured {
-            return Err(not_here("deployment configuration", "EXTERNAL", TASK_SETS));
-        }
         check_deployed(request, "EXTERNAL", TASK_SETS)?;
     }
     let parsed = request.deployment_configuration.as_ref();
     let parsed = parsed
         .map(|given| deployment::parse(Some(given), Some(service), service.bounds, view))
         .transpose()?;
+    parsed.iter().try_for_each(|parsed| parsed.check_controller(service.controller))?;
     let current = view.task_definition(&service.task_definition);
     let definition = match request.task_definition.as_deref().filter(|text| !text.is_empty()) {
         Some(reference) => Some(name::usable_task_definition(Some(reference), view)?),
@@ -192,7 +189,6 @@ fn extras(request: &pb::UpdateServiceRequest) -> Extras<'_> {
         controller: request.deployment_controller.as_ref(),
         lattice: items(request.vpc_lattice_configurations.as_ref(), |list| &list.items),
         monitoring: request.monitoring.as_ref(),
-        role: None,
         grace_period_seconds: request.health_check_grace_period_seconds,
     }
 }

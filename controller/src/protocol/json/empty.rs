@@ -1,0 +1,63 @@
+//! Lists and maps that were given empty. Protobuf cannot tell them from absent ones, but Terraform compares them.
+//!
+//! A message with the field [`FIELD`] records them there as JSON pointers, separated by spaces. JSON never shows the field.
+
+use serde_json::{Map, Value};
+
+use super::super::schema::{Index, Many, Schema, Shape};
+
+/// The number of `empty_fields`.
+pub(in crate::protocol) const FIELD: u32 = 1_099;
+
+/// The pointers to the empty values below the top level of `document`, as far as a response would omit them.
+pub(super) fn find(schema: &Schema, message: Index, document: &Value) -> String {
+    let mut found = Vec::new();
+    collect(schema, message, document, "", &mut found);
+    found.join(" ")
+}
+
+/// Puts the empty values back. A gRPC client can send any pointers, so those that name no list or map are skipped.
+pub(super) fn restore(schema: &Schema, message: Index, document: &mut Value, pointers: &str) {
+    for (parent, name) in pointers.split(' ').filter_map(|pointer| pointer.rsplit_once('/')) {
+        let mut steps = parent.split('/').skip(1).filter(|step| step.parse::<usize>().is_err());
+        let owner = steps.try_fold(message, |index, step| match schema.at(index).by_json_name(step)?.shape {
+            Shape::Message(inner) => Some(inner),
+            _ => None,
+        });
+        let empty =
+            match owner.and_then(|index| schema.at(index).by_json_name(name)).map(|member| member.many) {
+                Some(Many::List) => Value::Array(Vec::new()),
+                Some(Many::Map) => Value::Object(Map::new()),
+                Some(Many::One | Many::ShownList) | None => continue,
+            };
+        if let Some(Value::Object(members)) = document.pointer_mut(parent) {
+            members.entry(name).or_insert(empty);
+        }
+    }
+}
+
+fn collect(schema: &Schema, message: Index, document: &Value, pointer: &str, found: &mut Vec<String>) {
+    for (name, value) in document.as_object().into_iter().flatten() {
+        let Some(member) = schema.at(message).by_json_name(name) else { continue };
+        let own = || format!("{pointer}/{}", member.json_name);
+        let is_empty = match (member.many, value) {
+            (Many::List, Value::Array(items)) => items.is_empty(),
+            (Many::Map, Value::Object(entries)) => entries.is_empty(),
+            _ => false,
+        };
+        if is_empty && !pointer.is_empty() {
+            found.push(own());
+        }
+        match (&member.shape, value) {
+            (Shape::Message(inner), Value::Array(items)) => {
+                for (position, item) in items.iter().filter(|item| !item.is_null()).enumerate() {
+                    collect(schema, *inner, item, &format!("{}/{position}", own()), found);
+                }
+            }
+            (Shape::Message(inner), _) if member.many == Many::One => {
+                collect(schema, *inner, value, &own(), found)
+            }
+            _ => {}
+        }
+    }
+}

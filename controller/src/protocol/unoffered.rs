@@ -1,0 +1,65 @@
+//! Requests for AWS services that Berth does not have. They fail at once, in the service's own protocol, with a status that
+//! clients do not retry.
+//!
+//! The service is known from the credential scope. The signature is not verified, because the response depends on no state.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use http::{HeaderMap, HeaderValue};
+
+use super::codec::Codec;
+use super::fault::Fault;
+use super::query::Dialect;
+use super::sigv4::Authorization;
+use super::{Endpoint, body, remote_write};
+use crate::api::edge::RequestId;
+use crate::services;
+
+const CODE: &str = "UnsupportedService";
+/// The signing names of the REST-XML services, whose errors have the form of the query protocol's.
+const XML: [&str; 4] = ["cloudfront", "s3-object-lambda", "s3-outposts", "s3express"];
+/// Longer than any signing name.
+const NAME_LENGTH: usize = 64;
+
+/// The layer that responds to them. It comes before the routes, because a REST path can look like the registry's.
+pub(super) async fn intercept(
+    State(endpoint): State<Arc<Endpoint>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    // Prometheus signs its writes for `aps`.
+    let service = service(request.headers()).filter(|_| request.uri().path() != remote_write::PATH);
+    let Some(service) = service else { return next.run(request).await };
+    let (request, body) = request.into_parts();
+    body::discard(body).await;
+    respond(&service, &request.headers, &RequestId::new(endpoint.entropy.u128()))
+}
+
+/// The signing name of the request's service, if Berth does not have it.
+fn service(headers: &HeaderMap) -> Option<String> {
+    let name = Authorization::of(headers).ok()?.service;
+    let is_plain = name.len() <= NAME_LENGTH && name.bytes().all(|byte| byte.is_ascii_graphic());
+    // A request that names a served operation and another service gets the signature error that explains it.
+    let target =
+        headers.get("x-amz-target").and_then(|target| super::target::of_target(target.to_str().ok()?));
+    let is_served =
+        name == "s3" || target.is_some() || services::aws().any(|service| service.signing_name == name);
+    (is_plain && !is_served).then(|| name.to_owned())
+}
+
+fn respond(service: &str, headers: &HeaderMap, id: &RequestId) -> Response {
+    let codec = if XML.contains(&service) { Codec::Query(Dialect::Common) } else { Codec::of(headers) };
+    let message = format!("Berth does not offer the AWS service {service}.");
+    // Some clients look for an optional queue, and only expect that it may not exist.
+    if headers.get("x-amz-target").is_some_and(|target| target == "AmazonSQS.GetQueueUrl") {
+        let fault = Fault::new("QueueDoesNotExist", format!("The specified queue does not exist. {message}"));
+        let mut response = codec.fault(&fault, id);
+        let code = HeaderValue::from_static("AWS.SimpleQueueService.NonExistentQueue;Sender");
+        response.headers_mut().insert("x-amzn-query-error", code);
+        return response.into_response();
+    }
+    codec.fault(&Fault::new(CODE, message), id).into_response()
+}
