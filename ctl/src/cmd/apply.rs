@@ -1,4 +1,4 @@
-//! `berth apply`: makes a cluster match a Compose project or a manifest.
+//! `berth apply`: makes a cluster match a Compose project, a Copilot workspace or a manifest.
 
 use std::path::{Path, PathBuf};
 
@@ -17,6 +17,7 @@ mod build;
 mod change;
 mod compose;
 mod condition;
+mod copilot;
 mod deployed;
 mod execute;
 mod manifest;
@@ -30,24 +31,28 @@ use change::{Kind, Step};
 use compose::load;
 use manifest::Manifest;
 
-/// Deploy a Compose project or a manifest
+/// Deploy a Compose project, a Copilot workspace or a manifest
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Reads Compose files, or one manifest with `taskDefinitions` and `services` in the format of the ECS API. It compares them
-with what is running and changes only what differs. See docs/compose.md.
+Reads Compose files, a Copilot workspace, or one manifest with `taskDefinitions` and `services` in the format of the ECS API.
+It compares them with what is running and changes only what differs. See docs/compose.md and docs/copilot.md.
 
 Examples:
   berth apply                            compose.yaml and compose.override.yaml
   berth apply -f compose.yaml -f production.yaml --wait
   berth apply -f shop.yaml --dry-run
-  berth apply -f shop.yaml --prune       deletes the services that the file no longer has")]
+  berth apply -f shop.yaml --prune       deletes the services that the file no longer has
+  berth apply --env test                 the Copilot workspace in ./copilot")]
 pub(crate) struct Apply {
     /// A file, or - for standard input; later Compose files override earlier ones [default: compose.yaml]
     #[arg(short, long, value_name = "FILE")]
     file: Vec<String>,
-    /// The project name [default: COMPOSE_PROJECT_NAME, the file's `name`, or the name of its folder]
+    /// The project, or the Copilot application [default: COMPOSE_PROJECT_NAME, the file's `name`, or the name of its folder]
     #[arg(short = 'p', long, visible_alias = "project-name", value_name = "NAME")]
     name: Option<String>,
+    /// The Copilot environment [default: the only one]
+    #[arg(long, value_name = "NAME")]
+    env: Option<String>,
     /// Enable the services of a Compose profile [default: COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     compose_profile: Vec<String>,
@@ -77,6 +82,9 @@ pub(crate) struct Apply {
 
 impl Apply {
     pub(crate) async fn run(self, context: &Context) -> Result<Exit, Failure> {
+        if let Some(workspace) = copilot::Workspace::find(&self.file, self.env.is_some())? {
+            return Box::pin(copilot::run(&self, context, &workspace)).await;
+        }
         let stdin = self.file.iter().any(|file| file == "-").then(|| input::read_text("-")).transpose()?;
         let text = match self.file.as_slice() {
             [file] if file != "-" => Some(input::read_text(file)?),
@@ -167,36 +175,40 @@ impl Apply {
     ) -> Result<Exit, Failure> {
         let mut plan = Box::pin(change::plan(session, wanted, self.prune)).await?;
         plan.steps.splice(..0, images);
-        let steps = &plan.steps;
-        let document: Vec<_> = steps.iter().map(Step::document).collect();
-        let changed = || steps.iter().filter(|step| step.kind != Kind::Same);
-        context.output.document(
-            &document,
-            || changed().map(|step| step.name.clone()).collect(),
-            || {
-                let line = |step: &Step| {
-                    let (sign, ink) = match step.kind {
-                        Kind::New => ("+", Ink::Green),
-                        Kind::Changed => ("~", Ink::Bold),
-                        Kind::Gone => ("-", Ink::Red),
-                        Kind::Same => ("=", Ink::Dim),
-                    };
-                    context.output.ink(ink, &format!("{sign} {}", step.text())) + "\n"
-                };
-                steps.iter().map(line).collect()
-            },
-        )?;
-        for note in &wanted.notes {
-            context.output.note(note);
-        }
-        if changed().next().is_none() {
-            context.output.note("No changes.");
-        }
+        show(context, &plan.steps, &wanted.notes)?;
         if !self.dry_run {
             Box::pin(execute::run(context, session, wanted, plan, &self.wait)).await?;
         }
         Ok(Exit::Success)
     }
+}
+
+fn show(context: &Context, steps: &[Step], notes: &[String]) -> Result<(), Failure> {
+    let document: Vec<_> = steps.iter().map(Step::document).collect();
+    let changed = || steps.iter().filter(|step| step.kind != Kind::Same);
+    context.output.document(
+        &document,
+        || changed().map(|step| step.name.clone()).collect(),
+        || {
+            let line = |step: &Step| {
+                let (sign, ink) = match step.kind {
+                    Kind::New => ("+", Ink::Green),
+                    Kind::Changed => ("~", Ink::Bold),
+                    Kind::Gone => ("-", Ink::Red),
+                    Kind::Same => ("=", Ink::Dim),
+                };
+                context.output.ink(ink, &format!("{sign} {}", step.text())) + "\n"
+            };
+            steps.iter().map(line).collect()
+        },
+    )?;
+    for note in notes {
+        context.output.note(note);
+    }
+    if changed().next().is_none() {
+        context.output.note("No changes.");
+    }
+    Ok(())
 }
 
 fn print(context: &Context, document: &serde_json::Value) -> Result<Exit, Failure> {

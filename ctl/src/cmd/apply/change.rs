@@ -34,6 +34,7 @@ pub(super) enum Resource {
     Network,
     Definition,
     Service,
+    Stack,
 }
 
 /// One resource and what happens to it.
@@ -189,6 +190,7 @@ impl Step {
             Resource::Network => "network",
             Resource::Definition => "task definition",
             Resource::Service => "service",
+            Resource::Stack => "stack",
         }
     }
 

@@ -98,6 +98,12 @@ pub(crate) fn is_compose(text: &str) -> bool {
     yaml::parse(text, &mut limits::Budget::default()).is_ok_and(|documents| documents.iter().any(is_project))
 }
 
+/// The first YAML document of a text, with every scalar but null as a string.
+pub(crate) fn parse_as_text(text: &str) -> Result<Value, String> {
+    let documents = yaml::parse_with(text, yaml::Scalars::Text, &mut limits::Budget::default())?;
+    Ok(documents.into_iter().next().unwrap_or_default().value)
+}
+
 /// Reads a file of bounded size.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();

@@ -21,6 +21,15 @@ pub(super) struct Document {
     is_removed: bool,
 }
 
+/// How unquoted scalars are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scalars {
+    /// As Compose reads them.
+    Typed,
+    /// As they are written, except for null. Tags of an application, such as `!Ref`, are errors.
+    Text,
+}
+
 struct Builder<'a> {
     text: &'a str,
     parser: Parser<&'a [u8]>,
@@ -29,10 +38,15 @@ struct Builder<'a> {
     line: u64,
     /// The length of the input, if its last line break was added.
     padded_end: Option<u64>,
+    scalars: Scalars,
 }
 
 /// The documents of a file, without the empty ones.
 pub(super) fn parse(text: &str, budget: &mut Budget) -> Result<Vec<Document>, String> {
+    parse_with(text, Scalars::Typed, budget)
+}
+
+pub(super) fn parse_with(text: &str, scalars: Scalars, budget: &mut Budget) -> Result<Vec<Document>, String> {
     let mut text = text.trim_start_matches('\u{feff}').to_owned();
     // libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
     let has_open_line = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
@@ -42,7 +56,8 @@ pub(super) fn parse(text: &str, budget: &mut Budget) -> Result<Vec<Document>, St
     let padded_end = has_open_line.then_some(text.len() as u64);
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let mut builder = Builder { text: &text, parser, anchors: BTreeMap::new(), budget, line: 0, padded_end };
+    let mut builder =
+        Builder { text: &text, parser, anchors: BTreeMap::new(), budget, line: 0, padded_end, scalars };
     let mut documents = Vec::new();
     loop {
         match builder.event()? {
@@ -98,6 +113,8 @@ impl Builder<'_> {
                     Some("binary") => return Err(self.error("!!binary is not supported")),
                     Some(_) => false,
                 };
+                let is_null = matches!(value.as_str(), "" | "~" | "null" | "Null" | "NULL");
+                let is_typed = is_typed && (self.scalars == Scalars::Typed || is_null);
                 let value = if is_typed { scalar(value) } else { value.into() };
                 (anchor, tag, Document { value, ..Document::default() })
             }
@@ -105,6 +122,9 @@ impl Builder<'_> {
             Event::MappingStart { anchor, tag, .. } => (anchor, tag, self.mapping(depth + 1)?),
             _ => return Err(self.error("expected a value")),
         };
+        if self.scalars == Scalars::Text && tag.as_deref().is_some_and(|tag| tag.starts_with('!')) {
+            return Err(self.error("tags are not supported: write a function as a map, such as {Ref: Name}"));
+        }
         if let Some(tag @ ("!reset" | "!override")) = tag.as_deref() {
             part.resets = vec![Vec::new()];
             part.is_removed = tag == "!reset";

@@ -1,0 +1,219 @@
+//! Creates, updates and deletes stacks, and waits for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_proto::cloudformation::v1 as pb;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::cmd::apply::change::Kind;
+use crate::cmd::apply::manifest::checksum;
+use crate::context::{Context, Session};
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::wait::POLL;
+
+/// The output that identifies what was deployed. A rollback restores it with the rest of the template.
+const CHECKSUM: &str = "Checksum";
+
+/// A stack as it should be.
+pub(super) struct Wanted {
+    pub(super) name: String,
+    pub(super) template: Value,
+    pub(super) tags: Vec<(&'static str, String)>,
+}
+
+/// Makes calls until one deadline.
+pub(super) struct Stacks<'a> {
+    context: &'a Context,
+    session: Session,
+    deadline: Instant,
+}
+
+pub(super) fn output<'a>(stack: &'a pb::Stack, key: &str) -> Option<&'a str> {
+    stack.outputs.iter().find(|output| output.output_key() == key).map(pb::Output::output_value)
+}
+
+pub(super) fn tag<'a>(stack: &'a pb::Stack, key: &str) -> Option<&'a str> {
+    stack.tags.iter().find(|tag| tag.key() == key).map(pb::Tag::value)
+}
+
+/// Whether its creation failed, so that it has to be deleted before another attempt.
+pub(super) fn was_never_created(stack: &pb::Stack) -> bool {
+    matches!(
+        stack.stack_status(),
+        "ROLLBACK_COMPLETE" | "ROLLBACK_FAILED" | "CREATE_FAILED" | "DELETE_FAILED"
+    )
+}
+
+pub(super) fn is_busy(stack: &pb::Stack) -> bool {
+    stack.stack_status().ends_with("_IN_PROGRESS") && stack.stack_status() != "REVIEW_IN_PROGRESS"
+}
+
+// === impl Wanted ===
+
+impl Wanted {
+    /// `beside` is what is deployed with the stack, and should count as a change of it.
+    pub(super) fn new(
+        name: String,
+        mut template: Value,
+        tags: Vec<(&'static str, String)>,
+        beside: &str,
+    ) -> Self {
+        template["Outputs"][CHECKSUM] = json!({"Value": checksum(&format!("{template}{beside}"))});
+        Self { name, template, tags }
+    }
+
+    /// What has to happen. A stack of that name with other tags belongs to something else.
+    pub(super) fn compare(&self, known: Option<&pb::Stack>) -> Result<Kind, Failure> {
+        let Some(known) = known else { return Ok(Kind::New) };
+        if self.tags.iter().any(|(key, value)| tag(known, key) != Some(value)) {
+            let message =
+                format!("the stack {} already exists and does not belong to this workspace", self.name);
+            return Err(Failure::refused(message).hint("choose another application name with --name"));
+        }
+        Ok(match output(known, CHECKSUM) {
+            _ if was_never_created(known) => Kind::New,
+            Some(deployed) if self.template["Outputs"][CHECKSUM]["Value"] == deployed => Kind::Same,
+            _ => Kind::Changed,
+        })
+    }
+}
+
+// === impl Stacks ===
+
+impl<'a> Stacks<'a> {
+    pub(super) fn new(context: &'a Context, session: &Session, timeout: Duration) -> Self {
+        Self { context, session: session.patient(), deadline: Instant::now() + timeout }
+    }
+
+    /// The stacks of the region, by name.
+    pub(super) async fn all(&self) -> Result<BTreeMap<String, pb::Stack>, Failure> {
+        let (mut all, mut request) = (BTreeMap::new(), pb::DescribeStacksRequest::default());
+        loop {
+            let page = self.session.client.call(request.clone()).await?;
+            all.extend(page.stacks.into_iter().map(|stack| (stack.stack_name().to_owned(), stack)));
+            request.next_token = page.next_token.filter(|token| !token.is_empty());
+            if request.next_token.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Starts the creation or the update, and returns the stack's id.
+    pub(super) async fn start(
+        &self,
+        wanted: &Wanted,
+        parameters: BTreeMap<String, String>,
+        known: Option<&pb::Stack>,
+    ) -> Result<String, Failure> {
+        let parameter = |(key, value)| pb::Parameter {
+            parameter_key: Some(key),
+            parameter_value: Some(value),
+            ..Default::default()
+        };
+        let tag = |(key, value): &(&str, String)| pb::Tag {
+            key: Some((*key).to_owned()),
+            value: Some(value.clone()),
+        };
+        let request = pb::CreateStackRequest {
+            stack_name: Some(wanted.name.clone()),
+            template_body: Some(wanted.template.to_string()),
+            parameters: parameters.into_iter().map(parameter).collect(),
+            capabilities: vec!["CAPABILITY_IAM".to_owned()],
+            tags: wanted.tags.iter().map(tag).collect(),
+            client_request_token: Some(format!("apply-{}", crate::cmd::task::client_token())),
+            ..Default::default()
+        };
+        if let Some(failed) = known.filter(|known| was_never_created(known)) {
+            self.delete(failed).await?;
+        }
+        let id = if known.is_some_and(|known| !was_never_created(known)) {
+            let pb::CreateStackRequest {
+                stack_name,
+                template_body,
+                parameters,
+                capabilities,
+                client_request_token,
+                ..
+            } = request;
+            let request = pb::UpdateStackRequest {
+                stack_name,
+                template_body,
+                parameters,
+                capabilities,
+                client_request_token,
+                ..Default::default()
+            };
+            self.session.client.call(request).await.map(|response| response.stack_id)
+        } else {
+            self.session.client.call(request).await.map(|response| response.stack_id)
+        };
+        let id = id.map_err(|failure| Failure {
+            message: format!("{}: {}", wanted.name, failure.message),
+            ..failure
+        })?;
+        Ok(id.unwrap_or_default())
+    }
+
+    /// Waits for a creation or an update to succeed.
+    pub(super) async fn finish(&self, id: &str) -> Result<pb::Stack, Failure> {
+        let stack = self.settle(id).await?;
+        self.expect(stack, &["CREATE_COMPLETE", "UPDATE_COMPLETE"]).await
+    }
+
+    pub(super) async fn delete(&self, stack: &pb::Stack) -> Result<(), Failure> {
+        self.session
+            .client
+            .call(pb::DeleteStackRequest { stack_name: stack.stack_id.clone(), ..Default::default() })
+            .await?;
+        let stack = self.settle(stack.stack_id()).await?;
+        self.expect(stack, &["DELETE_COMPLETE"]).await.map(drop)
+    }
+
+    /// Waits until no operation is in progress.
+    pub(super) async fn settle(&self, id: &str) -> Result<pb::Stack, Failure> {
+        let mut progress = None;
+        loop {
+            let request = pb::DescribeStacksRequest { stack_name: Some(id.to_owned()), next_token: None };
+            let stack = self.session.client.call(request).await?.stacks.pop().unwrap_or_default();
+            let state = format!("{} is {}", stack.stack_name(), stack.stack_status());
+            let mut shown = progress.take().unwrap_or_else(|| Progress::start(&self.context.output, &state));
+            if !is_busy(&stack) {
+                shown.done(&state);
+                return Ok(stack);
+            }
+            if Instant::now() >= self.deadline {
+                let hint = format!("it continues; see `berth stack events {}`", stack.stack_name());
+                return Err(Failure::timed_out(format!("timed out: {state}")).hint(hint));
+            }
+            shown.update(&state);
+            progress = Some(shown);
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// The failure names the first resource that failed in the newest operation.
+    async fn expect(&self, stack: pb::Stack, statuses: &[&str]) -> Result<pb::Stack, Failure> {
+        if statuses.contains(&stack.stack_status()) {
+            return Ok(stack);
+        }
+        let request = pb::DescribeStackEventsRequest { stack_name: stack.stack_id.clone(), next_token: None };
+        let (name, events) = (stack.stack_name(), self.session.client.call(request).await?.stack_events);
+        let is_start = |event: &&pb::StackEvent| {
+            let starts = ["CREATE_IN_PROGRESS", "UPDATE_IN_PROGRESS", "DELETE_IN_PROGRESS"];
+            event.physical_resource_id == stack.stack_id && starts.contains(&event.resource_status())
+        };
+        let failed = events
+            .iter()
+            .take_while(|event| !is_start(event))
+            .filter(|event| event.resource_status().ends_with("_FAILED"));
+        let reason = failed.last().map_or_else(
+            || stack.stack_status_reason().to_owned(),
+            |event| format!("{}: {}", event.logical_resource_id(), event.resource_status_reason()),
+        );
+        Err(Failure::wait_failed(format!("{name} is {}: {reason}", stack.stack_status()))
+            .hint(format!("see `berth stack events {name}`")))
+    }
+}

@@ -1,0 +1,50 @@
+//! `taskdef_overrides`: sets values in the task definition by paths such as `ContainerDefinitions[0].Ulimits[-].Name`.
+
+use serde_json::Value;
+
+use super::node::Node;
+
+/// Deeper than any property of a task definition.
+const STEPS: usize = 12;
+
+pub(super) fn apply(rules: &Node<'_>, definition: &mut Value) {
+    for rule in rules.items() {
+        let (path, value) = (rule.get("path"), rule.get("value").whole());
+        let steps: Vec<&str> = path.required_text().split('.').collect();
+        let is_fixed = match steps.as_slice() {
+            ["Family" | "NetworkMode" | "RuntimePlatform" | "ContainerDefinitions", ..] => true,
+            [container, "Name"] => container.starts_with("ContainerDefinitions["),
+            _ => false,
+        };
+        if is_fixed {
+            path.error("names a property that cannot be overridden");
+        } else if steps.len() <= STEPS
+            && let Some(place) = steps.iter().copied().try_fold(&mut *definition, enter)
+        {
+            place.clone_from(value);
+        } else {
+            path.error("is not a path into the task definition");
+        }
+    }
+}
+
+/// Follows `Name`, `Name[2]` or `Name[-]`. The last, and the index after the end, append an item.
+fn enter<'a>(parent: &'a mut Value, step: &str) -> Option<&'a mut Value> {
+    let (name, index) = match step.split_once('[') {
+        Some((name, index)) => (name, Some(index.strip_suffix(']')?)),
+        None => (step, None),
+    };
+    let is_name =
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let child = (is_name && (parent.is_object() || parent.is_null())).then(|| &mut parent[name])?;
+    let Some(index) = index else { return Some(child) };
+    if child.is_null() {
+        *child = Value::Array(Vec::new());
+    }
+    let items = child.as_array_mut()?;
+    let index = if index == "-" { items.len() } else { index.parse().ok()? };
+    if index == items.len() {
+        items.push(Value::Null);
+    }
+    items.get_mut(index)
+}

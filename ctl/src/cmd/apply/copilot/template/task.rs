@@ -1,0 +1,161 @@
+//! The task definition of a workload, with its roles, log group and topics.
+
+use serde_json::{Value, json};
+
+use super::container::{self, Variables};
+use super::node::Node;
+use super::{APPLICATION_TAG, Draft, ENVIRONMENT_TAG, attribute, join, overrides, reference};
+
+/// Copilot's defaults.
+const CPU_UNITS: i64 = 256;
+const MEMORY_MIB: i64 = 512;
+const RETENTION_DAYS: i64 = 30;
+/// What every Fargate task has. ECS rejects it as a setting.
+const EPHEMERAL_GIB: i64 = 20;
+
+pub(super) fn add(manifest: &Node<'_>, draft: &mut Draft<'_>) {
+    let topics = topics(&manifest.get("publish"), draft);
+    let common = common_variables(&topics, draft);
+    let (storage, retention) =
+        (manifest.get("storage"), manifest.get("logging").get("retention").whole_number());
+    let group = format!("/copilot/{}", draft.full_name());
+    draft.add(
+        "LogGroup",
+        "Logs::LogGroup",
+        json!({"LogGroupName": group, "RetentionInDays": retention.unwrap_or(RETENTION_DAYS)}),
+    );
+    let ephemeral = storage.get("ephemeral").whole_number().filter(|size| *size != EPHEMERAL_GIB);
+    let containers = container::definitions(manifest, &common, draft);
+    let mut definition = json!({
+        "Family": draft.full_name(),
+        "NetworkMode": "awsvpc",
+        "RequiresCompatibilities": ["FARGATE"],
+        "Cpu": manifest.get("cpu").whole_number().unwrap_or(CPU_UNITS).to_string(),
+        "Memory": manifest.get("memory").whole_number().unwrap_or(MEMORY_MIB).to_string(),
+        "RuntimePlatform": platform(&manifest.get("platform")),
+        "EphemeralStorage": ephemeral.map(|size| json!({"SizeInGiB": size})),
+        "ExecutionRoleArn": attribute("ExecutionRole", "Arn"),
+        "TaskRoleArn": attribute("TaskRole", "Arn"),
+        "Volumes": storage.get("volumes").entries().iter().map(|(name, given)| volume(name, given)).collect::<Vec<_>>(),
+        "ContainerDefinitions": containers,
+    });
+    overrides::apply(&manifest.get("taskdef_overrides"), &mut definition);
+    draft.add("TaskDefinition", "ECS::TaskDefinition", definition);
+    // A job's schedule names the previous revision until the stack is complete.
+    draft.resources["TaskDefinition"]["UpdateReplacePolicy"] = "Retain".into();
+    roles(&topics, draft);
+}
+
+/// Adds the topics, and returns their names and references.
+fn topics(publish: &Node<'_>, draft: &mut Draft<'_>) -> Vec<(String, Value)> {
+    let mut all = Vec::new();
+    for topic in publish.get("topics").items() {
+        let is_plain =
+            |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        topic.get("name").required_text();
+        let Some(name) =
+            topic.get("name").parse("letters, digits, - and _", |name| Some(name).filter(is_plain))
+        else {
+            continue;
+        };
+        if topic.get("fifo").is_enabled() {
+            topic.get("fifo").error("is not supported: topics are not ordered");
+        }
+        let id = format!("Topic{}", name.replace('-', "DASH").replace('_', "UNDERSCORE"));
+        draft.add(&id, "SNS::Topic", json!({"TopicName": format!("{}-{name}", draft.full_name())}));
+        all.push((name.to_owned(), reference(&id)));
+    }
+    all
+}
+
+fn common_variables(topics: &[(String, Value)], draft: &Draft<'_>) -> Variables {
+    let target = draft.target;
+    let mut all = vec![
+        ("COPILOT_APPLICATION_NAME", target.application.into()),
+        ("COPILOT_ENVIRONMENT_NAME", target.environment.into()),
+        ("COPILOT_SERVICE_NAME", draft.workload.name.as_str().into()),
+        ("COPILOT_SERVICE_DISCOVERY_ENDPOINT", target.namespace().into()),
+    ];
+    all.extend(
+        draft
+            .workload
+            .side
+            .map(|side| ("COPILOT_LB_DNS", target.import(&format!("{}LoadBalancerDNS", side.prefix())))),
+    );
+    if !topics.is_empty() {
+        let mut parts: Vec<Value> = Vec::new();
+        for (name, arn) in topics {
+            let start = if parts.is_empty() { "{" } else { "\"," };
+            parts.extend([format!("{start}\"{name}\":\"").into(), arn.clone()]);
+        }
+        parts.push("\"}".into());
+        all.push(("COPILOT_SNS_TOPIC_ARNS", join(&parts)));
+    }
+    all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn platform(given: &Node<'_>) -> Option<Value> {
+    let architecture = if given.is_map() {
+        given.get("osfamily").one_of(&["linux"]);
+        given.get("architecture").one_of(&["amd64", "x86_64", "arm", "arm64"])?
+    } else {
+        given.one_of(&["linux/amd64", "linux/x86_64", "linux/arm", "linux/arm64"])?
+    };
+    let architecture = if architecture.contains("arm") { "ARM64" } else { "X86_64" };
+    Some(json!({"OperatingSystemFamily": "LINUX", "CpuArchitecture": architecture}))
+}
+
+fn volume(name: &str, given: &Node<'_>) -> Value {
+    let efs = given.get("efs");
+    if !efs.is_enabled() {
+        return json!({"Name": name});
+    }
+    let (id, auth) = (efs.field("id"), efs.field("auth"));
+    if !id.is_set() {
+        efs.error("needs an `id`: Berth creates no file systems, but an agent's --file-system maps an ID to an NFS export");
+    }
+    if auth.get("iam").is_true() || auth.get("access_point_id").is_set() {
+        auth.error("is not supported: the volume is mounted over plain NFS");
+    }
+    json!({"Name": name, "EFSVolumeConfiguration": {"FilesystemId": id.text_or_import(), "RootDirectory": efs.field("root_dir").text()}})
+}
+
+fn roles(topics: &[(String, Value)], draft: &mut Draft<'_>) {
+    // As in Copilot. It is the only way to a secret of `from_cfn`, whose ARN is not known here.
+    let tagged = json!({
+        "Effect": "Allow",
+        "Action": ["secretsmanager:GetSecretValue", "ssm:GetParameters"],
+        "Resource": "*",
+        "Condition": {"StringEquals": {
+            format!("aws:ResourceTag/{APPLICATION_TAG}"): draft.target.application,
+            format!("aws:ResourceTag/{ENVIRONMENT_TAG}"): draft.target.environment,
+        }},
+    });
+    let mut statements = vec![tagged];
+    for action in ["secretsmanager:GetSecretValue", "ssm:GetParameters"] {
+        let mut resources: Vec<&Value> = Vec::new();
+        for (_, resource) in draft.readable.iter().filter(|(of, _)| *of == action) {
+            resources.extend(Some(resource).filter(|resource| !resources.contains(resource)));
+        }
+        statements.extend(
+            resources.first().map(|_| json!({"Effect": "Allow", "Action": action, "Resource": resources})),
+        );
+    }
+    let mut execution = role(&statements);
+    let managed = "arn:${AWS::Partition}:iam::aws:policy/service-role/AmazonECSTaskExecutionRolePolicy";
+    execution["ManagedPolicyArns"] = json!([{"Fn::Sub": managed}]);
+    draft.add("ExecutionRole", "IAM::Role", execution);
+    let mut statements = vec![json!({"Effect": "Deny", "Action": "iam:*", "Resource": "*"})];
+    statements.extend(
+        topics.iter().map(|(_, arn)| json!({"Effect": "Allow", "Action": "sns:Publish", "Resource": arn})),
+    );
+    draft.add("TaskRole", "IAM::Role", role(&statements));
+}
+
+fn role(statements: &[Value]) -> Value {
+    let trust = json!({"Effect": "Allow", "Principal": {"Service": "ecs-tasks.amazonaws.com"}, "Action": "sts:AssumeRole"});
+    json!({
+        "AssumeRolePolicyDocument": {"Version": "2012-10-17", "Statement": [trust]},
+        "Policies": [{"PolicyName": "copilot", "PolicyDocument": {"Version": "2012-10-17", "Statement": statements}}],
+    })
+}

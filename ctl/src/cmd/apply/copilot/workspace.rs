@@ -1,0 +1,213 @@
+//! Finds a Copilot workspace and reads its manifests.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::template::{self, Environment, Target, Workload};
+use crate::cmd::apply::compose::load::read_file;
+use crate::failure::{Failure, OrUsage as _};
+
+const SUMMARY: &str = ".workspace";
+const MANIFEST: &str = "manifest.yml";
+/// The current folder, and as many parents as Copilot searches.
+const FOLDERS: usize = 6;
+const COMPOSE_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+
+/// The `copilot` folder, and which of its workloads are wanted.
+#[derive(Debug)]
+pub(in crate::cmd::apply) struct Workspace {
+    folder: PathBuf,
+    /// Empty: all.
+    selected: Vec<PathBuf>,
+}
+
+/// The manifests of a workspace for one environment.
+pub(super) struct Loaded {
+    pub(super) application: String,
+    pub(super) environment_name: String,
+    pub(super) environment: Environment,
+    /// Whether the workspace has a manifest for the environment.
+    pub(super) has_environment: bool,
+    pub(super) workloads: Vec<Workload>,
+}
+
+// === impl Workspace ===
+
+impl Workspace {
+    /// The workspace that `-f` names. Without `-f`, that of the current folder if it has no Compose file, or if `--env` is given.
+    pub(in crate::cmd::apply) fn find(
+        files: &[String],
+        has_environment: bool,
+    ) -> Result<Option<Self>, Failure> {
+        let absolute = |path: &str| std::path::absolute(path).or_usage(|| format!("finding {path}"));
+        let inside = |folder: &Path| {
+            [folder.join("copilot"), folder.to_owned()].into_iter().find(|it| it.join(SUMMARY).is_file())
+        };
+        let whole = |folder| Self { folder, selected: Vec::new() };
+        let is_manifest = |file: &String| {
+            Path::new(file).is_file() && read(Path::new(file)).is_ok_and(|text| template::is_manifest(&text))
+        };
+        let found = match files {
+            [] if has_environment => absolute(".")?.ancestors().take(FOLDERS).find_map(inside).map(whole),
+            [] if std::env::var_os("COMPOSE_FILE").is_some()
+                || COMPOSE_FILES.iter().any(|name| Path::new(name).exists()) =>
+            {
+                None
+            }
+            [] => inside(&absolute(".")?).map(whole),
+            [folder] if Path::new(folder).is_dir() => inside(&absolute(folder)?).map(whole),
+            [_, ..] if files.iter().all(is_manifest) => {
+                let selected = files.iter().map(|file| absolute(file)).collect::<Result<Vec<_>, _>>()?;
+                let own = selected
+                    .first()
+                    .and_then(|file| file.ancestors().nth(2))
+                    .filter(|it| it.join(SUMMARY).is_file());
+                Some(Self { folder: own.map_or(absolute("copilot")?, Path::to_owned), selected })
+            }
+            [_, ..] => None,
+        };
+        if found.is_none() && has_environment {
+            return Err(Failure::usage(
+                "--env needs a Copilot workspace, and there is no copilot/.workspace here",
+            ));
+        }
+        Ok(found)
+    }
+
+    /// The folder at which the paths in manifests start.
+    pub(super) fn root(&self) -> &Path {
+        self.folder.parent().unwrap_or(&self.folder)
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.selected.is_empty()
+    }
+
+    /// Reads the manifests, and reports the errors of all of them.
+    pub(super) fn load(
+        &self,
+        application: Option<&str>,
+        environment: Option<&str>,
+    ) -> Result<Loaded, Failure> {
+        let (application, environment_name) =
+            (self.application(application)?, self.environment(environment)?);
+        for (what, name) in [("application", &application), ("environment", &environment_name)] {
+            template::check_name(name)
+                .map_err(|error| Failure::usage(format!("the name of the {what}: {error}")))?;
+        }
+        let variables: BTreeMap<String, String> = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+            .collect();
+        let read_own = |path: &str| read(&self.root().join(path));
+        let target = Target {
+            application: &application,
+            environment: &environment_name,
+            variables: &variables,
+            read: &read_own,
+        };
+        let (environments, mut errors) = (self.folder.join("environments"), Vec::new());
+        let path = environments.join(&environment_name).join(MANIFEST);
+        let text = path.exists().then(|| read(&path)).transpose().map_err(Failure::usage)?;
+        let environment = template::environment(text.as_deref(), target);
+        let environment = self.record(&path, environment, &mut errors).unwrap_or_default();
+        errors.extend(self.extensions(&environments));
+        let mut workloads: Vec<Workload> = Vec::new();
+        let all = || {
+            with_manifests(&self.folder)
+                .into_iter()
+                .map(|name| self.folder.join(name).join(MANIFEST))
+                .collect()
+        };
+        for path in if self.is_whole() { all() } else { self.selected.clone() } {
+            let workload = read(&path)
+                .map_err(|error| vec![error])
+                .and_then(|text| template::workload(&text, target, &environment));
+            let workload = workload.and_then(|workload| {
+                match workloads.iter().any(|other| other.name == workload.name) {
+                    true => Err(vec![format!("another workload is also named {}", workload.name)]),
+                    false => Ok(workload),
+                }
+            });
+            workloads.extend(self.record(&path, workload, &mut errors));
+            errors.extend(path.parent().into_iter().flat_map(|folder| self.extensions(folder)));
+        }
+        match errors.as_slice() {
+            [] => Ok(Loaded {
+                has_environment: text.is_some(),
+                application,
+                environment_name,
+                environment,
+                workloads,
+            }),
+            [only] => Err(Failure::usage(only)),
+            all => Err(Failure::usage(format!(
+                "the Copilot workspace has {} errors:\n  {}",
+                all.len(),
+                all.join("\n  ")
+            ))),
+        }
+    }
+
+    fn application(&self, given: Option<&str>) -> Result<String, Failure> {
+        let path = self.folder.join(SUMMARY);
+        match given {
+            Some(name) => Ok(name.to_owned()),
+            None if path.exists() => read(&path)
+                .and_then(|text| template::application(&text))
+                .map_err(|error| Failure::usage(format!("{}: {error}", self.shown(&path)))),
+            None => Err(Failure::usage("the manifest is not in a Copilot workspace")
+                .hint("name its application with --name")),
+        }
+    }
+
+    fn environment(&self, given: Option<&str>) -> Result<String, Failure> {
+        match (given, with_manifests(&self.folder.join("environments")).as_slice()) {
+            (None, [only]) => Ok(only.clone()),
+            (None, []) => {
+                Err(Failure::usage("the workspace has no environment").hint("name one, such as `--env test`"))
+            }
+            (Some(name), []) => Ok(name.to_owned()),
+            (Some(name), all) if all.iter().any(|known| known == name) => Ok(name.to_owned()),
+            (_, all) => Err(Failure::usage(format!("choose an environment with --env: {}", all.join(", ")))),
+        }
+    }
+
+    /// Errors for the folders with which Copilot adds to a stack or changes it.
+    fn extensions(&self, folder: &Path) -> Vec<String> {
+        let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let found = ["addons", "overrides"].map(|name| folder.join(name)).into_iter().filter(has_files);
+        let instead = "deploy other resources as a stack of their own, and refer to them with `from_cfn`";
+        found.map(|path| format!("{} is not supported: {instead}", self.shown(&path))).collect()
+    }
+
+    fn record<T>(&self, path: &Path, result: Result<T, Vec<String>>, errors: &mut Vec<String>) -> Option<T> {
+        result
+            .map_err(|found| {
+                errors.extend(found.iter().map(|error| format!("{}: {error}", self.shown(path))))
+            })
+            .ok()
+    }
+
+    fn shown(&self, path: &Path) -> String {
+        path.strip_prefix(self.root()).unwrap_or(path).display().to_string()
+    }
+}
+
+/// The names of the subfolders that have a manifest, in order.
+fn with_manifests(folder: &Path) -> Vec<String> {
+    let entries = folder
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.path().join(MANIFEST).is_file());
+    let mut names: Vec<String> =
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let bytes = read_file(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    String::from_utf8(bytes).map_err(|_| format!("{} is not UTF-8", path.display()))
+}

@@ -1,0 +1,34 @@
+//! Any Copilot manifest becomes a template or gets an error message. A NUL byte ends the manifest of the environment.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+// The CLI has no library target.
+#[path = "../../ctl/src/cmd"]
+#[allow(dead_code, unused_imports, reason = "the rest is used by the CLI")]
+mod cmd {
+    pub(crate) mod apply {
+        pub(crate) mod compose {
+            pub(crate) mod load;
+        }
+        pub(crate) mod copilot {
+            pub(crate) mod template;
+        }
+    }
+}
+
+use cmd::apply::copilot::template::{Side, Target, environment, workload};
+
+// libFuzzer's panic hook would abort on the parser panic that the loader catches. An uncaught panic still aborts.
+fuzz_target!(init: drop(std::panic::take_hook()), |input: &str| {
+    let (shared, own) = input.split_once('\0').map_or((None, input), |(shared, own)| (Some(shared), own));
+    let variables = [("A".to_owned(), "[\"a\"]".to_owned())].into();
+    let read = |_: &str| Ok(own.to_owned());
+    let target = Target { application: "shop", environment: "test", variables: &variables, read: &read };
+    let Ok(environment) = environment(shared, target) else { return };
+    assert!(environment.template(target, &Side::ALL.into())["Resources"].is_object());
+    match workload(own, target, &environment) {
+        Ok(mut workload) => workload.set_image("web", "image", Some("ARM64")),
+        Err(errors) => assert!(!errors.is_empty()),
+    }
+});
