@@ -56,6 +56,11 @@ impl Clients {
 
     /// Runs a program to its end, which has to be a good one.
     pub(crate) async fn run(&self, program: &str) {
+        self.run_within(program, DEADLINE).await;
+    }
+
+    /// The same with another deadline.
+    pub(crate) async fn run_within(&self, program: &str, deadline: Duration) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("api/clients");
         let command = Command::new(&self.python)
             .arg(folder.join(program))
@@ -63,7 +68,7 @@ impl Clients {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = tokio::time::timeout(DEADLINE, command).await.expect("ends in time").expect("starts");
+        let output = tokio::time::timeout(deadline, command).await.expect("ends in time").expect("starts");
         let (said, wrong) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "{program}: {}\n{said}\n{wrong}", output.status);

@@ -14,7 +14,6 @@ LOCAL_ARGUMENTS='force_delete|force_delete_warm_pool|ignore_failed_scaling_activ
 
 berth() { "$BIN/berth" "$@"; }
 aws() { "$CLIENTS/bin/python" "$CLIENTS/bin/aws" --output text "$@"; }
-field() { "$CLIENTS/bin/python" -c 'import re, sys; print(re.search(f"\"{sys.argv[1]}\": *\"([^\"]*)", sys.stdin.read())[1])' "$1"; }
 hosts() { aws autoscaling describe-auto-scaling-groups --auto-scaling-group-names shop-hosts --query "AutoScalingGroups[0].$1"; }
 refresh() { aws autoscaling describe-instance-refreshes --auto-scaling-group-name shop-hosts --query 'InstanceRefreshes[0].Status'; }
 
@@ -33,13 +32,9 @@ step() {
 
 start() {
     berth dev --agents 2 --zones a,b --detach >/dev/null
-    local key
-    key=$(berth key create --output json)
-    AWS_ACCESS_KEY_ID=$(field accessKeyId <<<"$key")
-    AWS_SECRET_ACCESS_KEY=$(field secretAccessKey <<<"$key")
-    AWS_ENDPOINT_URL=http://$(field aws <"$BERTH_HOME/dev/controller-1.ready.json")
+    eval "$(berth env)"
     TF_VAR_image=$(berth image push berth-app:1)
-    export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_ENDPOINT_URL TF_VAR_image
+    export TF_VAR_image
 }
 
 change() {

@@ -69,7 +69,7 @@ impl Console {
 }
 
 /// Where the controller that told this can be looked at from here.
-fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<String, Failure> {
+pub(super) fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<String, Failure> {
     let endpoint = endpoints.first().map_or("", String::as_str);
     if told.aws_address.is_empty() {
         let above = |(host, port): (&str, &str)| Some((host.to_owned(), port.parse::<u16>().ok()?));
@@ -80,7 +80,7 @@ fn address(told: &ListControllersResponse, endpoints: &[String]) -> Result<Strin
     }
     if is_loopback(&told.aws_address) && !endpoints.iter().any(|endpoint| is_loopback(endpoint)) {
         return Err(Failure::refused(format!(
-            "the console listens only on {}, which is not reachable from other hosts",
+            "the console and the AWS API listen only on {}, which is not reachable from other hosts",
             told.aws_address
         ))
         .hint("start the controller with --aws-listen 0.0.0.0:7402, or forward the port and pass --url"));

@@ -19,6 +19,7 @@ use crate::table::{Cell, Keep, Table};
 Starts controllers and agents, waits until they are ready, and switches to the profile `dev`. Running it
 again restarts stopped processes. Ctrl-C stops the processes; containers, machines and state remain until
 `berth dev down`. As root, the cluster has the machine driver `local`, with which `berth capacity` adds hosts.
+--region sets its region, which is us-east-1 by default.
 
 Examples:
   berth dev
@@ -54,7 +55,7 @@ struct Up {
     /// Number of controllers; three tolerate one failure [default: 1]
     #[arg(long, value_name = "1|3", value_parser = odd)]
     controllers: Option<usize>,
-    /// Number of agents; they share the host's CPU and memory equally [default: 1]
+    /// Number of agents; they share CPU and memory equally, and only one runs awsvpc tasks [default: 1]
     #[arg(long, value_name = "COUNT")]
     agents: Option<usize>,
     /// Availability zones, assigned to agents round robin [default: a,b,c]
@@ -176,6 +177,7 @@ const NEXT_STEPS: &str = "\
 The profile `dev` is the current one. Try:
   berth run --image alpine -- echo hello
   berth up web .      (in a folder with a Dockerfile)
+  eval \"$(berth env)\"    (for Terraform, the CDK and the AWS CLI)
   berth instance list
   berth events -f";
 

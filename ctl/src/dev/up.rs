@@ -69,9 +69,21 @@ pub(crate) async fn up(
             state
         }
     };
-    let identity = ClusterIdentity::generate(&Entropy::system(), "us-east-1", "000000000000", "aws")
-        .or_usage(|| "generating the keys".to_owned())?;
-    identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
+    let region = context.overrides.region.as_deref().filter(|region| !region.is_empty());
+    if let Some(region) = region.filter(|region| !berth_process::region::is_well_formed(region)) {
+        return Err(Failure::usage(format!("`{region}` is not a valid region")));
+    }
+    let identity =
+        ClusterIdentity::generate(&Entropy::system(), region.unwrap_or("us-east-1"), "000000000000", "aws")
+            .or_usage(|| "generating the keys".to_owned())?;
+    let identity = identity.write_all(dir).or_usage(|| format!("writing the keys into {}", dir.display()))?;
+    if let Some(region) = region.filter(|region| *region != identity.region) {
+        return Err(Failure::usage(format!(
+            "a dev cluster already exists, and its region is {}, not {region}",
+            identity.region
+        ))
+        .hint("`berth dev` starts it as it is, `berth dev down` removes it"));
+    }
     state.store(dir)?;
     if let Some(subnet) = state.machine_subnet {
         machines::prepare(subnet, dir).await?;
@@ -94,6 +106,11 @@ pub(crate) async fn up(
     take_profile(context, &mut state, dir)?;
     state.store(dir)?;
     progress.done(&summary(&state));
+    if state.agents().count() > 1 && state.runtime == "docker" {
+        context
+            .output
+            .note("The agents share one machine, so only one of them runs awsvpc and Fargate tasks.");
+    }
     Ok(state)
 }
 

@@ -26,7 +26,7 @@ assert exception(sign(request(), token="nonsense")) == "UnrecognizedClientExcept
 assert exception(sign(request(), service="sqs")) == "InvalidSignatureException"
 assert exception(sign(request(), region="eu-central-9")) == "InvalidSignatureException"
 assert exception(sign(request("ListPlanets"))) == "UnknownOperationException"
-assert exception(sign(request(headers={"X-Amz-Target": "GraniteServiceVersion20100801.PutDashboard"}))) == "UnknownOperationException"
+assert exception(sign(request(headers={"X-Amz-Target": "GraniteServiceVersion20100801.PutInsightRule"}))) == "UnknownOperationException"
 assert exception(sign(request(body=b"{"))) == "SerializationException"
 assert exception(sign(request("RunTask", b'{"taskDefinition": 1}'))) == "SerializationException"
 

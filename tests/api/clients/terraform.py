@@ -1,140 +1,155 @@
-"""Terraform's provider as far as load balancers go, which is not to be had everywhere: its calls in their order, and what it looks into without
-asking whether it is there. What is read has to be what was configured, or each plan would want to change it again."""
+"""Takes the stack STACK of tests/compat/terraform through its life with OpenTofu and the AWS provider: it is checked, applied,
+serves requests or runs its jobs, plans no changes, is changed and destroyed, and leaves nothing behind.
 
-from berth import client, refused
+TOFU, BERTH and BERTH_AWS_PROVIDER are programs. IMAGES names two revisions of berth-app, and JOB_IMAGE one that exits with 0.
+The change, which takes as long as the rest, needs WITH_CHANGE. PROXY_HOST is where load balancers without an address of their own listen.
+"""
 
-elb, ec2 = client("elbv2"), client("ec2")
-BATCH = 20
+import http.client
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.parse
+from pathlib import Path
 
+from berth import client, until
 
-def configured(read, wanted):
-    """Everything that was configured is read back as it was written."""
-    for name, value in wanted.items():
-        assert read.get(name) == value, (name, value, read.get(name))
-
-
-def attributes(describe, modify, key, arn, wanted):
-    """As the provider sets them: those that the service does not know are done without, and skipped when they are read."""
-    for start in range(0, len(wanted), BATCH):
-        batch = [{"Key": name, "Value": value} for name, value in list(wanted.items())[start : start + BATCH]]
-        modify(**{key: arn, "Attributes": batch})
-    read = {it["Key"]: it["Value"] for it in describe(**{key: arn})["Attributes"]}
-    configured(read, wanted)
-
-
-def tags(arn, wanted):
-    [described] = elb.describe_tags(ResourceArns=[arn])["TagDescriptions"]
-    assert {it["Key"]: it["Value"] for it in described["Tags"]} == wanted, described
-
-
-vpc = ec2.describe_vpcs()["Vpcs"][0]["VpcId"]
-subnets = [it["SubnetId"] for it in ec2.describe_subnets()["Subnets"]][:2]
-door = ec2.create_security_group(GroupName="door", Description="front", VpcId=vpc)["GroupId"]
-ec2.authorize_security_group_ingress(GroupId=door, IpPermissions=[{"IpProtocol": "tcp", "FromPort": 8090, "ToPort": 8090, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}])
-
-# aws_lb
-refused("LoadBalancerNotFound", elb.describe_load_balancers, Names=["tf"])
-made = elb.create_load_balancer(Name="tf", Subnets=subnets, SecurityGroups=[door], Scheme="internet-facing", Type="application", IpAddressType="ipv4", Tags=[{"Key": "team", "Value": "shop"}])
-lb = made["LoadBalancers"][0]["LoadBalancerArn"]
-
-
-def read_lb():
-    [read] = elb.describe_load_balancers(LoadBalancerArns=[lb])["LoadBalancers"]
-    assert read["State"]["Code"] == "active" and read["CanonicalHostedZoneId"] and read["DNSName"], read
-    assert sorted(it["SubnetId"] for it in read["AvailabilityZones"]) == sorted(subnets), read
-    return read
-
-
-configured(read_lb(), {"SecurityGroups": [door], "Scheme": "internet-facing", "Type": "application", "IpAddressType": "ipv4", "VpcId": vpc})
-kept = {
-    "access_logs.s3.enabled": "false",
-    "connection_logs.s3.enabled": "false",
-    "idle_timeout.timeout_seconds": "30",
-    "client_keep_alive.seconds": "3600",
-    "routing.http2.enabled": "true",
-    "routing.http.drop_invalid_header_fields.enabled": "true",
-    "routing.http.preserve_host_header.enabled": "false",
-    "routing.http.xff_header_processing.mode": "append",
-    "routing.http.desync_mitigation_mode": "defensive",
-    "deletion_protection.enabled": "true",
-}
-attributes(elb.describe_load_balancer_attributes, elb.modify_load_balancer_attributes, "LoadBalancerArn", lb, kept)
-unknown = refused("ValidationError", elb.modify_load_balancer_attributes, LoadBalancerArn=lb, Attributes=[{"Key": "new.attribute", "Value": "1"}])
-assert "attribute key 'new.attribute' is not recognized" in str(unknown), unknown
-refused("InvalidAction", elb.describe_capacity_reservation, LoadBalancerArn=lb)
-tags(lb, {"team": "shop"})
-
-# aws_lb_target_group. What is not configured is sent empty.
-refused("TargetGroupNotFound", elb.describe_target_groups, Names=["tf"])
-check = {"HealthCheckEnabled": True, "HealthCheckProtocol": "HTTP", "HealthCheckPort": "traffic-port", "HealthCheckPath": "/healthz", "HealthCheckIntervalSeconds": 30, "HealthCheckTimeoutSeconds": 5, "HealthyThresholdCount": 3, "UnhealthyThresholdCount": 3, "Matcher": {"HttpCode": "200"}}
-base = {"Protocol": "HTTP", "Port": 8090, "VpcId": vpc, "TargetType": "ip"}
-group = elb.create_target_group(Name="tf", ProtocolVersion="", **base, **check)["TargetGroups"][0]["TargetGroupArn"]
-[read] = elb.describe_target_groups(TargetGroupArns=[group])["TargetGroups"]
-configured(read, {**base, **check, "ProtocolVersion": "HTTP1", "IpAddressType": "ipv4"})
-stick = {"deregistration_delay.timeout_seconds": "30", "load_balancing.algorithm.type": "round_robin", "slow_start.duration_seconds": "0", "stickiness.enabled": "false", "stickiness.type": "lb_cookie", "stickiness.lb_cookie.duration_seconds": "86400"}
-attributes(elb.describe_target_group_attributes, elb.modify_target_group_attributes, "TargetGroupArn", group, stick)
-
-# aws_lb_listener
-refused("TargetGroupNotFound", elb.create_listener, LoadBalancerArn=lb, Protocol="HTTP", Port=8090, DefaultActions=[{"Type": "forward", "TargetGroupArn": group + "0"}])
-action = {"Type": "forward", "TargetGroupArn": group, "Order": 1}
-listener = elb.create_listener(LoadBalancerArn=lb, Protocol="HTTP", Port=8090, DefaultActions=[action], Tags=[{"Key": "a", "Value": "b"}])["Listeners"][0]["ListenerArn"]
-[read] = elb.describe_listeners(ListenerArns=[listener])["Listeners"]
-configured(read, {"Protocol": "HTTP", "Port": 8090, "LoadBalancerArn": lb})
-[shown] = read["DefaultActions"]
-configured(shown, action)
-assert shown["ForwardConfig"] == {"TargetGroups": [{"TargetGroupArn": group, "Weight": 1}], "TargetGroupStickinessConfig": {"Enabled": False}}, shown
-attributes(elb.describe_listener_attributes, elb.modify_listener_attributes, "ListenerArn", listener, {"routing.http.response.server.enabled": "true", "routing.http.response.x_frame_options.header_value": "DENY"})
-tags(listener, {"a": "b"})
-
-# aws_lb_listener_rule. The provider takes the listener from the rule's ARN, and looks into the configuration of each condition.
-conditions = [
-    {"Field": "path-pattern", "PathPatternConfig": {"Values": ["/old/*"]}},
-    {"Field": "host-header", "HostHeaderConfig": {"Values": ["shop.example"]}},
-    {"Field": "http-header", "HttpHeaderConfig": {"HttpHeaderName": "X-Beta", "Values": ["yes"]}},
-    {"Field": "query-string", "QueryStringConfig": {"Values": [{"Key": "v", "Value": "1"}]}},
+STACK = os.environ["STACK"]
+IMAGES = os.environ.get("IMAGES", "berth-app:1 berth-app:2").split()
+WORK = tempfile.TemporaryDirectory()
+FOLDER = Path(WORK.name, "stack")
+# What a stack may leave: service, operation, and the path to the names in the response.
+LISTS = [
+    ("acm", "list_certificates", "CertificateSummaryList[].CertificateArn"),
+    ("autoscaling", "describe_auto_scaling_groups", "AutoScalingGroups[].AutoScalingGroupName"),
+    ("autoscaling", "describe_launch_configurations", "LaunchConfigurations[].LaunchConfigurationName"),
+    ("cloudwatch", "describe_alarms", "MetricAlarms[].AlarmName"),
+    ("cloudwatch", "list_dashboards", "DashboardEntries[].DashboardName"),
+    ("codedeploy", "list_deployment_configs", "deploymentConfigsList"),
+    ("codedeploy", "list_applications", "applications"),
+    ("ec2", "describe_internet_gateways", "InternetGateways[].InternetGatewayId"),
+    ("ec2", "describe_launch_templates", "LaunchTemplates[].LaunchTemplateId"),
+    ("ec2", "describe_nat_gateways", "NatGateways[?State!='deleted'].NatGatewayId"),
+    ("ec2", "describe_network_interfaces", "NetworkInterfaces[].NetworkInterfaceId"),
+    ("ec2", "describe_security_groups", "SecurityGroups[].GroupId"),
+    ("ec2", "describe_vpcs", "Vpcs[].VpcId"),
+    ("ecr", "describe_repositories", "repositories[].repositoryName"),
+    ("ecs", "list_clusters", "clusterArns"),
+    ("ecs", "list_services", "serviceArns"),
+    ("ecs", "list_task_definitions", "taskDefinitionArns"),
+    ("elb", "describe_load_balancers", "LoadBalancerDescriptions[].LoadBalancerName"),
+    ("elbv2", "describe_load_balancers", "LoadBalancers[].LoadBalancerName"),
+    ("elbv2", "describe_target_groups", "TargetGroups[].TargetGroupName"),
+    ("events", "list_rules", "Rules[].Name"),
+    ("iam", "list_instance_profiles", "InstanceProfiles[].InstanceProfileName"),
+    ("iam", "list_policies", "Policies[].Arn"),
+    ("iam", "list_roles", "Roles[].RoleName"),
+    ("logs", "describe_log_groups", "logGroups[].logGroupName"),
+    ("logs", "describe_resource_policies", "resourcePolicies[].policyName"),
+    ("route53", "list_hosted_zones", "HostedZones[].Name"),
+    ("scheduler", "list_schedules", "Schedules[].Name"),
+    ("secretsmanager", "list_secrets", "SecretList[].Name"),
+    ("servicediscovery", "list_namespaces", "Namespaces[].Name"),
+    ("sns", "list_topics", "Topics[].TopicArn"),
+    ("ssm", "describe_parameters", "Parameters[].Name"),
 ]
-moved = {"Type": "redirect", "Order": 1, "RedirectConfig": {"Host": "#{host}", "Path": "/new", "Port": "443", "Protocol": "HTTPS", "Query": "#{query}", "StatusCode": "HTTP_301"}}
-rule = elb.create_rule(ListenerArn=listener, Priority=100, Conditions=conditions, Actions=[moved])["Rules"][0]["RuleArn"]
-assert "listener-rule".join(listener.split("listener", 1)) == rule.rsplit("/", 1)[0], (listener, rule)
-[read] = elb.describe_rules(RuleArns=[rule])["Rules"]
-assert (read["Priority"], read["IsDefault"]) == ("100", False), read
-assert [configured(it, wanted) for it, wanted in zip(read["Conditions"], conditions)] and read["Actions"] == [moved], read
-assert read["Conditions"][0]["Values"] == ["/old/*"], read
-refused("PriorityInUse", elb.create_rule, ListenerArn=listener, Priority=100, Conditions=conditions[:1], Actions=[moved])
+CLIENTS = {service: client(service) for service, _, _ in LISTS}
+environment = os.environ | {"TF_CLI_CONFIG_FILE": f"{WORK.name}/tofurc", "TF_CLI_ARGS": "-no-color", "TF_INPUT": "0"}
 
-# aws_lb_target_group_attachment
-target = {"Id": "10.0.0.7", "Port": 8090}
-elb.register_targets(TargetGroupArn=group, Targets=[target])
-[health] = elb.describe_target_health(TargetGroupArn=group, Targets=[target])["TargetHealthDescriptions"]
-assert health["TargetHealth"].get("Reason") not in ("Target.NotRegistered", "Target.DeregistrationInProgress"), health
 
-# A change of everything that can change, and then the same plan again.
-elb.modify_rule(RuleArn=rule, Conditions=conditions[:1], Actions=[action])
-elb.set_rule_priorities(RulePriorities=[{"RuleArn": rule, "Priority": 5}])
-[read] = elb.describe_rules(RuleArns=[rule])["Rules"]
-assert (read["Priority"], len(read["Conditions"]), read["Actions"][0]["TargetGroupArn"]) == ("5", 1, group), read
-elb.modify_target_group(TargetGroupArn=group, **{**check, "HealthCheckPath": "/"})
-assert elb.describe_target_groups(Names=["tf"])["TargetGroups"][0]["HealthCheckPath"] == "/"
-elb.add_tags(ResourceArns=[lb, group], Tags=[{"Key": "team", "Value": "web"}, {"Key": "x", "Value": ""}])
-elb.remove_tags(ResourceArns=[lb], TagKeys=["x"])
-tags(lb, {"team": "web"})
-tags(group, {"team": "web", "x": ""})
-elb.set_security_groups(LoadBalancerArn=lb, SecurityGroups=[])
-assert read_lb()["SecurityGroups"] == []
+def inventory():
+    return {
+        (operation, name)
+        for service, operation, path in LISTS
+        for name in CLIENTS[service].get_paginator(operation).paginate().search(path)
+        if name
+    }
 
-# Destroyed in the order of what needs what.
-elb.deregister_targets(TargetGroupArn=group, Targets=[target])
-[health] = elb.describe_target_health(TargetGroupArn=group, Targets=[target])["TargetHealthDescriptions"]
-assert health["TargetHealth"]["Reason"] == "Target.NotRegistered", health
-elb.delete_rule(RuleArn=rule)
-refused("RuleNotFound", elb.describe_rules, RuleArns=[rule])
-refused("ResourceInUse", elb.delete_target_group, TargetGroupArn=group)
-elb.delete_listener(ListenerArn=listener)
-refused("OperationNotPermitted", elb.delete_load_balancer, LoadBalancerArn=lb)
-attributes(elb.describe_load_balancer_attributes, elb.modify_load_balancer_attributes, "LoadBalancerArn", lb, {"deletion_protection.enabled": "false"})
-elb.delete_load_balancer(LoadBalancerArn=lb)
-refused("LoadBalancerNotFound", elb.describe_load_balancers, LoadBalancerArns=[lb])
-interfaces = ec2.describe_network_interfaces(Filters=[{"Name": "attachment.instance-owner-id", "Values": ["amazon-elb"]}, {"Name": "description", "Values": ["ELB app/tf/1"]}])
-assert interfaces["NetworkInterfaces"] == [], interfaces
-elb.delete_target_group(TargetGroupArn=group)
-ec2.delete_security_group(GroupId=door)
+
+def tofu(step, *arguments):
+    began = time.monotonic()
+    command = [os.environ["TOFU"], *arguments]
+    done = subprocess.run(command, cwd=FOLDER, env=environment, capture_output=True, text=True, timeout=900, check=False)
+    assert done.returncode == 0, f"{STACK}: {step} failed\n{done.stderr if done.returncode == 1 else done.stdout[-9000:]}"
+    print(f"{time.monotonic() - began:4.0f} s  {STACK}: {step}", flush=True)
+    return done.stdout
+
+
+def serves(revision):
+    state = json.loads((FOLDER / "terraform.tfstate").read_text())
+    if port := state["outputs"].get("classic_port"):
+        until(f"the Classic Load Balancer serves revision {revision}", lambda: responds("127.0.0.1", port["value"], revision), 120)
+    if "url" not in state["outputs"]:
+        return
+    name = urllib.parse.urlsplit(state["outputs"]["url"]["value"]).hostname
+    [balancer] = [one for one in CLIENTS["elbv2"].describe_load_balancers()["LoadBalancers"] if one["DNSName"] == name]
+    addresses = [one["IpAddress"] for zone in balancer["AvailabilityZones"] for one in zone.get("LoadBalancerAddresses", [])]
+    host = addresses[0] if addresses else os.environ.get("PROXY_HOST", "127.0.0.1")
+    until(f"{name} serves revision {revision}", lambda: responds(host, 80, revision), 120)
+
+
+def responds(host, port, revision):
+    connection = http.client.HTTPConnection(host, port, timeout=5)
+    try:
+        connection.request("GET", "/")
+        return f"revision={revision}" in connection.getresponse().read().decode()
+    except (OSError, http.client.HTTPException):
+        return False
+    finally:
+        connection.close()
+
+
+def import_again():
+    """Forgets the resources of the output `imports`, and imports them by their ids."""
+    ids = json.loads((FOLDER / "terraform.tfstate").read_text())["outputs"].get("imports", {}).get("value")
+    if ids:
+        (FOLDER / "import.tf").write_text("".join(f'import {{\n  to = {to}\n  id = "{id}"\n}}\n' for to, id in ids.items()))
+        tofu("forget", "state", "rm", *ids)
+        output = tofu("import", "apply", "-auto-approve")
+        assert f"{len(ids)} imported, 0 added, 0 changed, 0 destroyed" in output, output
+
+
+def jobs_ran():
+    ecs = CLIENTS["ecs"]
+    arns = ecs.list_tasks(cluster="reports", desiredStatus="STOPPED")["taskArns"]
+    tasks = ecs.describe_tasks(cluster="reports", tasks=arns)["tasks"] if arns else []
+    succeeded = [task["overrides"] for task in tasks if task["containers"][0].get("exitCode") == 0]
+    return {one["containerOverrides"][0]["environment"][0]["value"] for one in succeeded} == {"export", "cleanup"}
+
+
+shutil.copytree(Path(__file__).parents[2] / "compat/terraform" / STACK, FOLDER)
+# A development override needs no `tofu init` and no registry.
+provider = json.dumps(str(Path(os.environ["BERTH_AWS_PROVIDER"]).parent))
+Path(WORK.name, "tofurc").write_text(f'provider_installation {{\n  dev_overrides {{\n    "hashicorp/aws" = {provider}\n  }}\n}}\n')
+source = "".join(file.read_text() for file in FOLDER.glob("*.tf"))
+if "key.pem" in source:
+    request = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=shop.example.com"
+    subprocess.run(["openssl", *request.split(), "-addext", "subjectAltName=DNS:shop.example.com"], cwd=FOLDER, capture_output=True, check=True)
+has_jobs = STACK == "stack-jobs"
+before = inventory()
+
+environment["TF_VAR_image"] = os.environ["JOB_IMAGE"] if has_jobs else IMAGES[0]
+tofu("plan", "plan", "-out=plan")
+checked = subprocess.run([os.environ["BERTH"], "check", "-"], input=tofu("show", "show", "-json", "plan"), capture_output=True, text=True, check=False)
+assert checked.returncode == 0, checked.stdout + checked.stderr
+tofu("apply", "apply", "-parallelism=30", "plan")
+serves(1)
+if has_jobs:
+    until("the rule and the schedule have each run a task", jobs_ran, 180)
+tofu("the second plan is empty", "plan", "-detailed-exitcode")
+
+if os.environ.get("WITH_CHANGE") and ('variable "step"' in source or 'variable "image"' in source):
+    environment |= {"TF_VAR_step": "2", "TF_VAR_schedule": "cron(0 3 1 1 ? *)"} | ({} if has_jobs else {"TF_VAR_image": IMAGES[1]})
+    assert "No changes" not in tofu("change", "apply", "-auto-approve", "-parallelism=30")
+    serves(2)
+    tofu("the plan after the change is empty", "plan", "-detailed-exitcode")
+
+import_again()
+tofu("destroy", "destroy", "-auto-approve", "-parallelism=30")
+try:
+    until("nothing is left", lambda: not inventory() - before)
+except AssertionError as error:
+    raise AssertionError(f"left behind: {sorted(inventory() - before)}") from error

@@ -143,6 +143,15 @@ pub fn require_tofu() -> Option<PathBuf> {
     met("OpenTofu (`make setup`)", || tofu.is_some()).then_some(tofu)?
 }
 
+/// Terraform's AWS provider: `BERTH_AWS_PROVIDER`, or else one that is installed if missing.
+pub fn require_aws_provider() -> Option<PathBuf> {
+    let installed =
+        || script("conda-program.sh", &["terraform-provider-aws=6.46.0", "terraform-provider-aws_v*"]);
+    let provider = std::env::var_os("BERTH_AWS_PROVIDER").map(PathBuf::from).or_else(installed);
+    met("Terraform's AWS provider (`make setup`, or set BERTH_AWS_PROVIDER)", || provider.is_some())
+        .then_some(provider)?
+}
+
 /// Whether programs can be run with a shifted clock.
 pub fn require_faketime() -> bool {
     met("faketime (`deploy/setup.sh tests`)", || {

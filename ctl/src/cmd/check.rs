@@ -1,0 +1,96 @@
+//! `berth check`: which resources of a Terraform plan Berth has.
+
+use std::io::Read;
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure, OrUsage as _};
+use crate::table::{Cell, Keep, Table, Tone};
+
+mod plan;
+
+use plan::{Finding, Support};
+
+/// A plan has the configuration and two states, so it is far larger than other input.
+const PLAN_BYTES: u64 = 256 << 20;
+
+/// List which resources of a Terraform plan are supported
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Reads a plan or a state as JSON, and contacts no cluster. Exits with 1 if a resource is rejected or not offered.
+See docs/terraform.md.
+
+Examples:
+  tofu plan -out plan && tofu show -json plan | berth check -
+  terraform show -json >state.json && berth check state.json      a stack that runs on AWS today")]
+pub(crate) struct Check {
+    /// The output of `tofu show -json`, or - for standard input
+    #[arg(value_name = "PLAN.json")]
+    file: String,
+}
+
+// === impl Check ===
+
+impl Check {
+    pub(crate) fn run(&self, context: &Context) -> Result<Exit, Failure> {
+        let name = if self.file == "-" { "standard input" } else { &self.file };
+        let invalid = |problem: &str| {
+            Failure::usage(format!("{name}: {problem}"))
+                .hint("run `tofu plan -out plan`, then `tofu show -json plan`")
+        };
+        let bytes = self.read().or_usage(|| format!("reading {name}"))?;
+        if bytes.len() as u64 > PLAN_BYTES {
+            return Err(invalid(&format!("it is larger than {} MiB", PLAN_BYTES >> 20)));
+        }
+        let json = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes);
+        let document: Value =
+            serde_json::from_slice(json).map_err(|error| invalid(&format!("it is not JSON: {error}")))?;
+        let findings = plan::review(&document).map_err(invalid)?;
+        let failing = || findings.iter().filter(|finding| finding.support >= Support::Rejected);
+        context.output.document(
+            &findings,
+            || failing().map(|finding| finding.address.clone()).collect(),
+            || context.output.table(&table(&findings), "There are no resources."),
+        )?;
+        let counts: Vec<String> = findings
+            .chunk_by(|one, next| one.support == next.support)
+            .map(|same| format!("{} {}", same.len(), same[0].support.text()))
+            .collect();
+        if !counts.is_empty() {
+            context.output.note(&format!("Resources: {}.", counts.join(", ")));
+        }
+        Ok(if failing().next().is_some() { Exit::Refused } else { Exit::Success })
+    }
+
+    fn read(&self) -> std::io::Result<Vec<u8>> {
+        let source: Box<dyn Read> = if self.file == "-" {
+            Box::new(std::io::stdin())
+        } else {
+            Box::new(std::fs::File::open(&self.file)?)
+        };
+        let mut bytes = Vec::new();
+        source.take(PLAN_BYTES + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+}
+
+fn table(findings: &[Finding]) -> Table {
+    let mut table =
+        Table::new(&[("RESOURCE", Keep::Always), ("SUPPORT", Keep::Always), ("REASON", Keep::Sentence(1))]);
+    for finding in findings {
+        let tone = match finding.support {
+            Support::Supported => Tone::Good,
+            Support::OtherProvider => Tone::Quiet,
+            Support::NoEffect => Tone::Busy,
+            Support::Rejected | Support::NotOffered => Tone::Bad,
+        };
+        table.row([
+            finding.address.as_str().into(),
+            Cell::toned(finding.support.text(), tone),
+            finding.reason.as_str().into(),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,199 @@
+//! The resources of a Terraform plan or state, and what Berth does with each. Pure.
+//!
+//! Source: OpenTofu, "JSON Output Format".
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+
+const TYPES: &str = include_str!("types.txt");
+
+/// What Berth does with a resource, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Support {
+    Supported,
+    /// It belongs to a provider that does not call AWS's API.
+    OtherProvider,
+    NoEffect,
+    /// The type is supported, but not one of its arguments.
+    Rejected,
+    NotOffered,
+}
+
+/// One instance of a resource or a data source.
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) address: String,
+    #[serde(rename = "type")]
+    pub(super) kind: String,
+    pub(super) support: Support,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) reason: String,
+}
+
+/// The findings, by support and address. Resources that the plan only deletes are left out.
+pub(super) fn review(document: &Value) -> Result<Vec<Finding>, &'static str> {
+    if !document["format_version"].as_str().is_some_and(|version| version.starts_with(['0', '1'])) {
+        return Err("it is not the output of `tofu show -json` or `terraform show -json`");
+    }
+    if document["errored"] == true {
+        return Err("the plan is incomplete, because planning failed");
+    }
+    let mut found = BTreeMap::new();
+    let mut add = |resource: &Value, values: &Value| {
+        let finding = judge(resource, values);
+        found.insert(finding.address.clone(), finding);
+    };
+    // Data sources that were read while planning are only in the prior state.
+    let prior = resources(&document["prior_state"]["values"])
+        .into_iter()
+        .filter(|resource| resource["mode"] == "data");
+    for resource in prior.chain(resources(&document["values"])) {
+        add(resource, &resource["values"]);
+    }
+    for resource in items(&document["resource_changes"]) {
+        if items(&resource["change"]["actions"]).iter().any(|action| action != "delete" && action != "forget")
+        {
+            add(resource, &resource["change"]["after"]);
+        }
+    }
+    let mut all: Vec<Finding> = found.into_values().collect();
+    all.sort_by_key(|finding| finding.support);
+    Ok(all)
+}
+
+// === impl Support ===
+
+impl Support {
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Self::Supported => "supported",
+            Self::OtherProvider => "other provider",
+            Self::NoEffect => "no effect",
+            Self::Rejected => "rejected",
+            Self::NotOffered => "not offered",
+        }
+    }
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The resources of all modules of a state.
+fn resources(values: &Value) -> Vec<&Value> {
+    let (mut all, mut modules) = (Vec::new(), vec![&values["root_module"]]);
+    while let Some(module) = modules.pop() {
+        all.extend(items(&module["resources"]));
+        modules.extend(items(&module["child_modules"]));
+    }
+    all
+}
+
+fn judge(resource: &Value, values: &Value) -> Finding {
+    let (name, mode) = (
+        resource["type"].as_str().unwrap_or_default(),
+        if resource["mode"] == "data" { "data." } else { "" },
+    );
+    let listed = match name.strip_prefix("aws_alb") {
+        Some(rest) => format!("{mode}aws_lb{rest}"),
+        None => format!("{mode}{name}"),
+    };
+    let is_aws = name.starts_with("aws_") || name.starts_with("awscc_");
+    let (support, reason) =
+        if is_aws { look_up(&listed, values) } else { (Support::OtherProvider, String::new()) };
+    let address = resource["address"].as_str().unwrap_or(name).to_owned();
+    Finding { address, kind: format!("{mode}{name}"), support, reason }
+}
+
+fn look_up(kind: &str, values: &Value) -> (Support, String) {
+    let (mut support, mut reasons) = (Support::NotOffered, Vec::new());
+    for line in TYPES.lines().filter(|line| line.contains(kind)) {
+        let (words, reason) = line.split_once(" : ").unwrap_or((line, ""));
+        match words.split(' ').collect::<Vec<_>>().as_slice() {
+            ["supported", kinds @ ..] if kinds.contains(&kind) => support = Support::Supported,
+            ["no-effect", kinds @ ..] if kinds.contains(&kind) => {
+                return (Support::NoEffect, reason.to_owned());
+            }
+            ["rejected", own, path, part @ ..]
+                if *own == kind && is_set(values, path, part.first().copied()) =>
+            {
+                support = Support::Rejected;
+                reasons.push(match part.first() {
+                    Some(part) => format!("{path} cannot be {}.", part.trim_matches([':', '-'])),
+                    None => format!("{path} is not supported."),
+                });
+            }
+            _ => {}
+        }
+    }
+    (support, reasons.join(" "))
+}
+
+/// Whether an argument is set, or contains `part`. Blocks are lists, and any of their items counts.
+fn is_set(value: &Value, path: &str, part: Option<&str>) -> bool {
+    let (step, rest) = path.split_once('.').unwrap_or((path, ""));
+    match value {
+        Value::Array(items) => items.iter().any(|item| is_set(item, path, part)),
+        _ if !path.is_empty() => is_set(&value[step], rest, part),
+        Value::String(text) => part.map_or(!text.is_empty(), |part| text.contains(part)),
+        other => !other.is_null() && *other != false && part.is_none(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_resource_of_a_plan_is_judged_once() {
+        let change = |kind: &str, action: &str, after: Value| json!({"address": format!("{kind}.a"), "type": kind, "mode": "managed", "change": {"actions": [action], "after": after}});
+        let data =
+            json!({"address": "module.a.module.b.data.aws_kms_key.a", "type": "aws_kms_key", "mode": "data"});
+        let old = json!({"address": "aws_sqs_queue.a", "type": "aws_sqs_queue", "mode": "managed"});
+        let plan = json!({
+            "format_version": "1.2",
+            "prior_state": {"values": {"root_module": {"resources": [old], "child_modules": [{"child_modules": [{"resources": [data]}]}]}}},
+            "resource_changes": [
+                change("aws_alb_listener", "create", json!({"default_action": [{"type": "forward"}]})),
+                change("aws_db_instance", "no-op", json!({})),
+                change("aws_lb_listener", "update", json!({"default_action": [{"type": "forward"}, {"type": "authenticate-oidc"}]})),
+                change("aws_nat_gateway", "create", json!({})),
+                change("aws_sns_topic", "create", json!({"fifo_topic": false, "kms_master_key_id": ""})),
+                change("aws_sqs_queue", "delete", Value::Null),
+                change("random_id", "create", json!({})),
+            ],
+        });
+        let found: Vec<String> =
+            review(&plan).unwrap().iter().map(|one| format!("{} {}", one.kind, one.support.text())).collect();
+        let expected = [
+            "aws_alb_listener supported",
+            "aws_sns_topic supported",
+            "random_id other provider",
+            "aws_nat_gateway no effect",
+            "aws_lb_listener rejected",
+            "aws_db_instance not offered",
+            "data.aws_kms_key not offered",
+        ];
+        assert_eq!(found, expected);
+        assert!(review(&json!({"version": 4, "resources": []})).is_err());
+    }
+
+    #[test]
+    fn the_table_is_well_formed() {
+        for line in TYPES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            match line.split(' ').collect::<Vec<_>>().as_slice() {
+                ["supported", ..] => {}
+                ["no-effect", ..] => assert!(line.contains(" : "), "{line}"),
+                ["rejected", kind, _] | ["rejected", kind, _, _] => {
+                    assert_eq!(look_up(kind, &Value::Null).0, Support::Supported)
+                }
+                _ => panic!("{line}"),
+            }
+        }
+    }
+}
