@@ -17,7 +17,15 @@ json() { node -p "const it = JSON.parse(fs.readFileSync(0)); $1"; }
 status() { aws cloudformation describe-stacks --stack-name "$1" --query 'Stacks[0].StackStatus' 2>/dev/null || true; }
 output() { json "it.$1.$2" <"$DIR/outputs.json"; }
 tasks() { aws ecs list-tasks --cluster "$(output "$1" ClusterName)" --query taskArns; }
-responds() { curl --fail --silent --max-time 10 --noproxy '*' "$(output "$1" Url)$2" | grep -q "$3"; }
+
+# In `berth dev`, the first load balancer listens on the host's addresses and each other one on an address of its own.
+responds() {
+    local url address
+    url=$(output "$1" Url)
+    address=$(aws elbv2 describe-load-balancers --query \
+        "LoadBalancers[?DNSName=='${url#http://}'].AvailabilityZones[0].LoadBalancerAddresses[0].IpAddress")
+    curl --fail --silent --max-time 10 --noproxy '*' --connect-to "::${address:-127.0.0.1}:" "$url$2" | grep "$3" >/dev/null
+}
 
 die() {
     printf 'cdk: %s\n' "$*" >&2

@@ -13,7 +13,7 @@ const isBroken = revision === 'broken';
 const env = { account: process.env.CDK_DEFAULT_ACCOUNT, region: process.env.CDK_DEFAULT_REGION };
 
 function image() {
-  const buildArgs = { REVISION: isBroken ? 'second' : revision };
+  const buildArgs = { NAME: isBroken ? 'second' : revision };
   return ecs.ContainerImage.fromAsset(path.join(__dirname, 'image'), { buildArgs });
 }
 
