@@ -63,7 +63,7 @@ leader() {
 
 # `interrupted STACK COMMAND...` runs CDK against a follower, and kills the leader while a resource of the stack is in progress.
 interrupted() {
-    local name follower=controller-1 command code=0
+    local name follower=controller-1 command
     name=$(leader)
     [ "$name" != "$follower" ] || follower='controller-2'
     AWS_ENDPOINT_URL=http://$(json it.aws <"$BERTH_HOME/dev/$follower.ready.json")
@@ -73,10 +73,9 @@ interrupted() {
     until [[ $(status "$1") =~ ^(CREATE|UPDATE|DELETE)_IN_PROGRESS$ ]]; do
         kill -0 "$command" || { echo "CDK ended before the leader was killed"; return 1; }
     done
-    kill -KILL "$(berth dev status --output json | json "it.find((one) => one.name === '$name').pid")"
-    berth dev --detach --quiet
-    wait "$command" || code=$?
-    return "$code"
+    kill -KILL "$(berth dev status --output json | json "it.find((one) => one.name === '$name').pid")" || die "cannot kill $name"
+    berth dev --detach --quiet || die "cannot restart $name"
+    wait "$command"
 }
 
 deploy() { cdk --app "$1" deploy --require-approval never --concurrency 3 "${@:2}"; }
