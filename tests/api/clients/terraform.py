@@ -47,7 +47,8 @@ LISTS = [
     ("iam", "list_instance_profiles", "InstanceProfiles[].InstanceProfileName"),
     ("iam", "list_policies", "Policies[].Arn"),
     ("iam", "list_roles", "Roles[].RoleName"),
-    ("logs", "describe_log_groups", "logGroups[].logGroupName"),
+    # Access logs outlive their load balancer, in a log group with the name of the bucket.
+    ("logs", "describe_log_groups", "logGroups[?!starts_with(logGroupName, 'logs-')].logGroupName"),
     ("logs", "describe_resource_policies", "resourcePolicies[].policyName"),
     ("route53", "list_hosted_zones", "HostedZones[].Name"),
     ("scheduler", "list_schedules", "Schedules[].Name"),
