@@ -38,8 +38,7 @@ const NOT_EVALUATED: &str = "The alarm is not evaluated.";
 const REASON_LENGTH: usize = 1_023;
 
 /// Why an action fails that is an ARN of something else than a policy.
-const NOBODY: &str =
-    "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
+const NOBODY: &str = "the scaling policy does not exist, and other ARNs are not supported as actions; use an SNS topic or a URL";
 
 /// Plans for a region.
 pub fn plan(view: &State, source: &dyn Source, now: Timestamp, ids: &mut Ids) -> Plan {

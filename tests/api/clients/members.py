@@ -34,6 +34,7 @@ UNREAD = {
     "logs sequenceToken": "AWS ignores it too.",
     "logs unmask": "Nothing is masked.",
     "secretsmanager ForceOverwriteReplicaSecret": "It applies to AddReplicaRegions, which is rejected.",
+    "sns AuthenticateOnUnsubscribe": "Unsubscribing is always authenticated.",
     "sts SerialNumber": "It needs TokenCode, which is rejected.",
 }
 
@@ -64,7 +65,9 @@ def example(shape, text=None):
         return [example(shape.member, text)]
     if kind == "string":
         return text or "x" * max(shape.metadata.get("min", 1), 1)
-    return {"boolean": True, "map": {"x": "x"}}.get(kind, max(shape.metadata.get("min", 1), 1))
+    if kind == "map":
+        return {"x": example(shape.value)}
+    return True if kind == "boolean" else max(shape.metadata.get("min", 1), 1)
 
 
 def error_of(package, model, name, value):
