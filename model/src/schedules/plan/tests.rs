@@ -111,6 +111,7 @@ impl Clock {
         let observed = Observed {
             report_version: 1,
             last_status: TaskStatus::Stopped,
+            started_at: Some(self.now),
             containers: vec![container],
             ..Observed::default()
         };
