@@ -1,0 +1,170 @@
+//! The controller as a client of its own API, for stacks and for the targets of events and schedules.
+//!
+//! These calls are validated, authorised and audited like any other, as the principal that the caller names.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::access::role_name;
+use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::Role;
+use berth_process::clock::Clock;
+use berth_process::net::Web;
+use berth_process::shutdown::Shutdown;
+pub(crate) use berth_stack::Failure;
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+use crate::api::auth::session::{Assumed, Claims};
+use crate::api::auth::{Origin, Principal};
+use crate::api::authorization::trusts_service;
+use crate::api::handlers::{Handlers, Shared};
+use crate::api::transport::Transport;
+use crate::feed::Feed;
+use crate::proposer::Proposer;
+use crate::region::Chosen;
+
+/// Longer than a write may wait for a leader.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a caller stays valid. It ends sooner with its key or role.
+const SESSION: Duration = Duration::from_secs(24 * 3600);
+
+/// See the module.
+#[derive(Clone)]
+pub(crate) struct Client {
+    transport: Arc<dyn Transport>,
+    shared: Arc<Shared>,
+}
+
+/// Who makes a call, and in which region.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    principal: Principal,
+    region: Option<Region>,
+}
+
+/// What a background job of the leader has to work with.
+#[derive(Clone)]
+pub(crate) struct Job {
+    pub(crate) handlers: Handlers,
+    pub(crate) client: Client,
+    pub(crate) feed: Feed,
+    pub(crate) proposer: Proposer,
+    pub(crate) clock: Clock,
+    pub(crate) web: Web,
+    /// Cancelled when the leader's term ends.
+    pub(crate) epoch: Shutdown,
+}
+
+/// A background job with its name. Its future is dropped when the term ends.
+pub(crate) type NamedJob = (&'static str, fn(Job) -> BoxFuture<'static, ()>);
+
+// === impl Caller ===
+
+impl Caller {
+    /// `region` is `None` for the deployment's own.
+    pub(crate) fn new(principal: Principal, region: Option<&Region>) -> Self {
+        // These calls never leave the process, which satisfies policies that require TLS.
+        let origin = Origin { is_secure: true, ..principal.origin };
+        Self { principal: Principal { origin, ..principal }, region: region.cloned() }
+    }
+
+    /// A form for the state, from which [`Client::resume`] gives the same rights on any controller. It is no credential.
+    pub(crate) fn stored(&self, now: Timestamp) -> String {
+        let claims = self.principal.claims_until(now);
+        let claims = Claims { until_unix_ms: now.plus(SESSION).unix_ms(), ..claims };
+        serde_json::to_string(&claims).expect("texts and a number have a JSON form")
+    }
+}
+
+// === impl Client ===
+
+impl Client {
+    /// The client of a controller. Handlers find it with [`Self::of`] while a clone of it exists.
+    pub(crate) fn new(transport: Arc<dyn Transport>, handlers: &Handlers) -> Self {
+        let shared = Arc::clone(handlers.shared());
+        // Weak, because the transport has the routes, and those have the handlers.
+        shared.transport.get_or_init(|| Arc::downgrade(&transport));
+        Self { transport, shared }
+    }
+
+    /// `None` while the controller shuts down.
+    pub(crate) fn of(handlers: &Handlers) -> Option<Self> {
+        let shared = Arc::clone(handlers.shared());
+        Some(Self { transport: shared.transport.get()?.upgrade()?, shared })
+    }
+
+    /// A session of a role for a service such as `events.amazonaws.com`. It has only what the role's policies allow.
+    pub(crate) fn assume(
+        &self,
+        role_arn: &str,
+        service: &str,
+        source_arn: &str,
+        region: Option<&Region>,
+    ) -> Result<Caller, Failure> {
+        let deployment = self.shared.parts.consensus.view();
+        let role = deployment.role(role_name(role_arn));
+        let role = role.ok_or_else(|| denied(format!("The role {role_arn} does not exist.")))?;
+        if !trusts_service(role, service, source_arn, &deployment) {
+            return Err(denied(format!("The trust policy of the role {role_arn} does not allow {service}.")));
+        }
+        let assumed = Assumed {
+            role: role_name(role_arn).to_owned(),
+            role_id: Some(role.id.clone()),
+            session: service.to_owned(),
+            is_restricted: true,
+            is_service: true,
+            ..Assumed::default()
+        };
+        let until_unix_ms = self.shared.now().plus(SESSION).unix_ms();
+        self.holder(Claims { assumed: Some(assumed), until_unix_ms, ..Claims::default() }, region)
+    }
+
+    /// A service with an administrator's rights, for a call that was authorised when it was stored.
+    #[expect(clippy::unused_self, reason = "only a client makes callers without a principal")]
+    pub(crate) fn service(&self, service: &str, region: Option<&Region>) -> Caller {
+        Caller::new(Principal::of_key(service, Role::Admin), region)
+    }
+
+    /// The caller of [`Caller::stored`], unless its key, role or task is gone.
+    pub(crate) fn resume(&self, stored: &str, region: Option<&Region>) -> Result<Caller, Failure> {
+        let claims = serde_json::from_str(stored)
+            .map_err(|_| denied("The stored caller is not readable.".to_owned()))?;
+        self.holder(claims, region)
+    }
+
+    /// Calls an operation of a service that is named as botocore names it. See [`berth_stack::Api::call`] for the JSON.
+    pub(crate) async fn call(
+        &self,
+        caller: &Caller,
+        service: &str,
+        operation: &str,
+        input: &Value,
+    ) -> Result<Value, Failure> {
+        let caller = (caller.principal.clone(), Chosen(caller.region.clone()));
+        let call = self.transport.call(caller, service, operation, input);
+        tokio::time::timeout(TIMEOUT, call).await.unwrap_or_else(|_| {
+            Err(Failure {
+                code: "RequestTimeout".to_owned(),
+                message: format!("{operation} timed out."),
+                is_transient: true,
+            })
+        })
+    }
+
+    /// What the API's schema says about requests.
+    pub(crate) fn schema(&self) -> &dyn Transport {
+        &*self.transport
+    }
+
+    fn holder(&self, claims: Claims, region: Option<&Region>) -> Result<Caller, Failure> {
+        let principal =
+            self.shared.authenticator.holder(claims).map_err(|error| denied(error.to_string()))?;
+        Ok(Caller::new(principal, region))
+    }
+}
+
+fn denied(message: String) -> Failure {
+    Failure { code: "AccessDeniedException".to_owned(), message, is_transient: false }
+}

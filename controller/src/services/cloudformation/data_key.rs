@@ -1,0 +1,112 @@
+//! The key that encrypts a stack's template, parameters, properties and attributes, any of which may contain a password.
+//!
+//! Only this key is sealed with the cluster's, so a key rotation re-seals one value for each stack.
+
+use std::sync::Arc;
+
+use berth_model::cloudformation::{Definition, Physical, Sealed, Stack};
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::state::State;
+use berth_process::entropy::Entropy;
+use berth_stack::blueprint::{Blueprint, Inputs, Scope};
+use berth_stack::resource;
+use berth_stack::template::Template;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::api::auth::SealingKey;
+use crate::api::handlers::Shared;
+
+/// The key is the stack's own, so its texts need no associated data.
+const SUBJECT: &str = "";
+
+/// See the module.
+#[derive(Clone)]
+pub(super) struct DataKey {
+    key: Arc<SealingKey>,
+    entropy: Entropy,
+}
+
+/// The pseudo parameters of a stack.
+pub(super) fn scope(name: &str, id: &str, view: &State) -> Scope {
+    let scope = view.scope();
+    Scope {
+        partition: scope.partition.clone(),
+        region: scope.region.clone(),
+        account: scope.account.clone(),
+        stack_name: name.to_owned(),
+        stack_id: id.to_owned(),
+    }
+}
+
+/// Runs work on a template, which can take a large part of a second, away from the threads that serve requests.
+pub(super) async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|_| ApiError::new(Exception::Server, "The template could not be evaluated."))
+}
+
+fn unreadable() -> ApiError {
+    ApiError::client("The stack cannot be decrypted: this controller has a different sealing key.")
+}
+
+// === impl DataKey ===
+
+impl DataKey {
+    /// A key for a new stack, and its sealed form.
+    pub(super) fn generate(name: &str, shared: &Shared) -> (Self, Vec<u8>) {
+        let entropy = shared.parts.entropy.clone();
+        let digits = format!("{:032x}{:032x}", entropy.u128(), entropy.u128());
+        let key = Arc::new(SealingKey::from_hex(&digits).expect("it has 64 hexadecimal digits"));
+        let sealed = shared.authenticator.seal(&Stack::seal_of(name), &digits, &entropy);
+        (Self { key, entropy }, sealed)
+    }
+
+    pub(super) fn of(stack: &Stack, shared: &Shared) -> Result<Self, ApiError> {
+        let digits = shared.authenticator.unseal(&Stack::seal_of(&stack.name), &stack.sealed_key);
+        let key = digits.and_then(|digits| SealingKey::from_hex(&digits).ok()).ok_or_else(unreadable)?;
+        Ok(Self { key: Arc::new(key), entropy: shared.parts.entropy.clone() })
+    }
+
+    pub(super) fn seal_text(&self, text: &str) -> Sealed {
+        self.key.seal(SUBJECT, text, &self.entropy).into()
+    }
+
+    pub(super) fn open_text(&self, sealed: &Sealed) -> Result<String, ApiError> {
+        self.key.unseal(SUBJECT, sealed).ok_or_else(unreadable)
+    }
+
+    pub(super) fn seal(&self, value: &impl Serialize) -> Sealed {
+        self.seal_text(&serde_json::to_string(value).expect("maps with string keys have a JSON form"))
+    }
+
+    pub(super) fn open<T: DeserializeOwned>(&self, sealed: &Sealed) -> Result<T, ApiError> {
+        serde_json::from_str(&self.open_text(sealed)?).map_err(|_| unreadable())
+    }
+
+    pub(super) fn open_physical(&self, physical: &Physical) -> Result<resource::Physical, ApiError> {
+        Ok(resource::Physical { id: physical.id.clone(), attributes: self.open(&physical.attributes)? })
+    }
+
+    /// The value of `Ref` or of an attribute, if the resource has it.
+    pub(super) fn attribute(&self, physical: &Physical, name: Option<&str>) -> Result<Option<Value>, String> {
+        let mut opened = self.open_physical(physical).map_err(|error| error.to_string())?;
+        let value = opened.attributes.remove(name.unwrap_or("Ref"));
+        Ok(value.or_else(|| name.is_none().then(|| opened.id.into())))
+    }
+
+    /// Evaluates a stored definition again.
+    pub(super) async fn blueprint(
+        &self,
+        definition: &Definition,
+        scope: Scope,
+    ) -> Result<Blueprint, ApiError> {
+        let (text, inputs) =
+            (self.open_text(&definition.template)?, self.open::<Inputs>(&definition.inputs)?);
+        let build =
+            move || Template::parse(&text).map(|template| Blueprint::new(Arc::new(template), inputs, scope));
+        compute(build).await?.map_err(ApiError::client)
+    }
+}

@@ -1,0 +1,236 @@
+//! Decides the next edits of a stack from its state: the transitions between phases and statuses.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::cloudformation::view::{export_conflicts, exports_of};
+use berth_model::cloudformation::{
+    Edit, Event, OnFailure, Operation, Output, Phase, Resource, ResourceStatus, Stack, Stage, Status, Tables,
+    Verb,
+};
+use berth_model::core::time::Timestamp;
+use berth_process::entropy::Entropy;
+use berth_stack::blueprint::Blueprint;
+use serde_json::Value;
+
+use super::super::cut;
+use super::super::data_key::DataKey;
+
+/// The steps of a stack that make calls at a time. Those that wait do not count.
+pub(super) const STEPS: usize = 16;
+/// No resource is added to a write that has this size, which keeps it below the limit of a proposal.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The state of a stack, and the edits that have been decided from it.
+pub(super) struct Planner<'a> {
+    pub(super) stack: &'a Stack,
+    pub(super) operation: &'a Operation,
+    pub(super) blueprint: Result<&'a Blueprint, &'a str>,
+    pub(super) tables: &'a Tables,
+    pub(super) key: &'a DataKey,
+    pub(super) entropy: &'a Entropy,
+    pub(super) now: Timestamp,
+    /// Whether a call is in progress.
+    pub(super) has_calls: bool,
+    /// Logical ids that are known to match the definition in this phase.
+    pub(super) settled: &'a mut BTreeSet<String>,
+    pub(super) edits: Vec<Edit>,
+}
+
+/// How the operation stands that a nested stack's update belongs to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parent {
+    Updating,
+    RollingBack,
+    /// It is final, or there is none.
+    Decided,
+}
+
+pub(super) fn is_full(edits: &[Edit]) -> bool {
+    let size = |edit: &Edit| match edit {
+        Edit::Put(resource) => {
+            let tags: usize = resource.tags.iter().map(|(key, value)| key.len() + value.len()).sum();
+            let names: usize = resource.depends_on.iter().map(String::len).sum();
+            let attributes = resource.physical.as_ref().map_or(0, |it| it.attributes.len());
+            let before = resource.before.as_ref().map_or(0, |(properties, _)| properties.len());
+            512 + resource.properties.len() + before + attributes + 2 * tags + names
+        }
+        _ => 512,
+    };
+    edits.iter().map(size).sum::<usize>() >= WRITE_BYTES
+}
+
+/// Whether a status belongs to a rollback.
+pub(super) fn is_rollback(status: Status) -> bool {
+    matches!(
+        status,
+        Status::RollbackInProgress
+            | Status::UpdateRollbackInProgress
+            | Status::UpdateRollbackCompleteCleanupInProgress
+    )
+}
+
+// === impl Planner ===
+
+impl Planner<'_> {
+    pub(super) fn plan(&mut self) {
+        let operation = self.operation;
+        let timeout = operation.timeout_minutes.map(|minutes| Duration::from_secs(u64::from(minutes) * 60));
+        match (operation.phase, &operation.stop, self.blueprint) {
+            (Phase::Done, ..) => {}
+            (Phase::Cleanup, ..) => self.clean_up(),
+            (_, Some(reason), _) => self.wind_down(reason),
+            (_, _, Err(problem)) => self.stop(problem),
+            (Phase::Hold, _, Ok(blueprint)) => self.hold(blueprint),
+            (Phase::Apply, ..) if self.parent() == Parent::RollingBack => {
+                self.stop("The parent stack is rolling back.")
+            }
+            (Phase::Apply, ..)
+                if timeout.is_some_and(|timeout| self.now.since(self.stack.created_at) > timeout) =>
+            {
+                self.stop("Stack creation time exceeded the specified timeout.");
+            }
+            (Phase::Apply | Phase::Rollback, _, Ok(blueprint)) => {
+                if self.converge(blueprint) {
+                    self.complete(blueprint);
+                }
+            }
+        }
+    }
+
+    pub(super) fn stop(&mut self, reason: &str) {
+        self.edits.push(Edit::Stop(cut(reason), None));
+    }
+
+    /// Stores a resource with a new status, and adds its event.
+    pub(super) fn report(&mut self, resource: Resource, status: ResourceStatus, reason: Option<&str>) {
+        let resource = Resource { status, reason: reason.map(cut), updated_at: self.now, ..resource };
+        self.announce(&resource);
+        self.edits.push(Edit::Put(Arc::new(resource)));
+    }
+
+    pub(super) fn announce(&mut self, resource: &Resource) {
+        self.edits.push(Edit::Event(Event {
+            logical_id: resource.logical_id.clone(),
+            physical_id: resource.physical.as_ref().map(|physical| physical.id.clone()).unwrap_or_default(),
+            type_name: resource.type_name.clone(),
+            status: resource.status.name(),
+            reason: resource.reason.clone(),
+            ..Event::default()
+        }));
+    }
+
+    /// The value of `Ref` or of an attribute.
+    pub(super) fn resolve(&self, id: &str, attribute: Option<&str>) -> Result<Option<Value>, String> {
+        let physical = self.stack.resources.get(id).and_then(|resource| resource.physical.as_ref());
+        let value = physical.map(|physical| self.key.attribute(physical, attribute)).transpose()?.flatten();
+        value
+            .map(Some)
+            .ok_or_else(|| format!("The resource {id} has no attribute {}.", attribute.unwrap_or("Ref")))
+    }
+
+    fn enter(&mut self, phase: Phase, status: Status, reason: Option<&str>) {
+        self.edits.extend((status != self.stack.status).then(|| Edit::Status(status, reason.map(cut))));
+        self.edits.push(Edit::Phase(phase));
+    }
+
+    fn parent(&self) -> Parent {
+        let stack = self.stack.ancestors.last().and_then(|id| self.tables.stack(id));
+        let operation = stack
+            .and_then(|stack| stack.running())
+            .filter(|it| Some(&it.id) == self.operation.parent.as_ref());
+        match stack.zip(operation.filter(|it| it.phase != Phase::Cleanup)) {
+            Some((stack, _)) if is_rollback(stack.status) => Parent::RollingBack,
+            Some(_) => Parent::Updating,
+            None => Parent::Decided,
+        }
+    }
+
+    /// Ends a phase that was stopped, once no call is in progress and every creation has its result.
+    fn wind_down(&mut self, reason: &str) {
+        let stack = self.stack;
+        let unfinished = || stack.resources.values().filter(|resource| resource.step.is_some());
+        if self.has_calls
+            || unfinished().any(|resource| resource.step.is_some_and(|step| step.stage == Stage::Create))
+        {
+            return;
+        }
+        for resource in unfinished() {
+            if is_full(&self.edits) {
+                return;
+            }
+            let (verb, what) = match resource.status {
+                ResourceStatus::InProgress(Verb::Create) => (Verb::Create, "Resource creation cancelled"),
+                _ => (Verb::Update, "Resource update cancelled"),
+            };
+            self.report(
+                Resource { step: None, ..Resource::clone(resource) },
+                ResourceStatus::Failed(verb),
+                Some(what),
+            );
+        }
+        let (phase, status) = match (self.operation.phase, self.operation.verb, self.operation.on_failure) {
+            (Phase::Rollback | Phase::Hold, ..) => (Phase::Done, Status::UpdateRollbackFailed),
+            (_, Verb::Create, OnFailure::DoNothing) => (Phase::Done, Status::CreateFailed),
+            (_, Verb::Create, OnFailure::Rollback) => (Phase::Cleanup, Status::RollbackInProgress),
+            (_, Verb::Create, OnFailure::Delete) => (Phase::Cleanup, Status::DeleteInProgress),
+            (_, _, OnFailure::DoNothing) => (Phase::Done, Status::UpdateFailed),
+            _ => (Phase::Rollback, Status::UpdateRollbackInProgress),
+        };
+        self.edits.extend((phase == Phase::Cleanup).then(|| Edit::Commit { keep: Vec::new() }));
+        self.enter(phase, status, Some(reason));
+    }
+
+    fn outputs(&self, blueprint: &Blueprint) -> Result<Vec<Output>, String> {
+        let outputs = blueprint.outputs(&|id, attribute| self.resolve(id, attribute))?.into_iter();
+        let outputs: Vec<_> = outputs
+            .filter_map(|it| {
+                Some(Output { key: it.key, value: it.value?, description: it.description, export: it.export })
+            })
+            .collect();
+        let conflicts = export_conflicts(Some(self.stack), &exports_of(&outputs), self.tables);
+        if conflicts.is_empty() { Ok(outputs) } else { Err(conflicts.join(" ")) }
+    }
+
+    /// All resources match the definition.
+    fn complete(&mut self, blueprint: &Blueprint) {
+        let (stack, is_rollback) = (self.stack, self.operation.phase == Phase::Rollback);
+        match self.outputs(blueprint) {
+            Ok(outputs) => self.edits.push(Edit::Outputs(outputs)),
+            // The outputs of the last operation that succeeded stay.
+            Err(_) if is_rollback => {}
+            Err(problem) => return self.stop(&problem),
+        }
+        if self.operation.verb == Verb::Create {
+            self.commit(blueprint);
+            self.enter(Phase::Done, Status::CreateComplete, None);
+        } else if is_rollback {
+            self.enter(Phase::Hold, Status::UpdateRollbackCompleteCleanupInProgress, stack.reason.as_deref());
+        } else {
+            self.enter(Phase::Hold, Status::UpdateCompleteCleanupInProgress, None);
+        }
+    }
+
+    fn hold(&mut self, blueprint: &Blueprint) {
+        match self.parent() {
+            Parent::Decided => {
+                self.commit(blueprint);
+                self.edits.push(Edit::Phase(Phase::Cleanup));
+            }
+            Parent::RollingBack if !is_rollback(self.stack.status) => {
+                self.enter(
+                    Phase::Rollback,
+                    Status::UpdateRollbackInProgress,
+                    Some("The parent stack is rolling back."),
+                );
+            }
+            Parent::Updating | Parent::RollingBack => {}
+        }
+    }
+
+    fn commit(&mut self, blueprint: &Blueprint) {
+        let keep = blueprint.resources().iter().map(|node| node.declared.logical_id.clone()).collect();
+        self.edits.push(Edit::Commit { keep });
+    }
+}

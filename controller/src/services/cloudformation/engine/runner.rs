@@ -1,0 +1,218 @@
+//! Runs the operations of one stack: records what the planner decides, makes the calls, and records their results.
+//!
+//! All that it remembers can be lost. Every write names the generation that it was decided from.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::cloudformation::{Command, Definition, Edit, Origin, Phase, Stack, Stage};
+use berth_model::core::error::ApiError;
+use berth_model::core::id::Region;
+use berth_model::state::View;
+use berth_stack::blueprint::Blueprint;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::time::{Instant, sleep};
+
+use super::super::data_key::{DataKey, scope};
+use super::plan::{Planner, is_full};
+use super::step::{Call, Finished};
+use crate::client::Job;
+use crate::proposer::ProposeError;
+
+/// How soon a request's change of the stack, such as a cancellation, or one of its parent is noticed.
+const TICK: Duration = Duration::from_millis(100);
+/// The pause between two calls of a step that waits is a tenth of its age, within these bounds.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
+
+/// A blueprint, or why a definition has none.
+type Evaluated = Result<Arc<Blueprint>, String>;
+
+pub(super) struct Runner {
+    job: Job,
+    region: Option<Region>,
+    id: String,
+    /// The definition that was evaluated last, with the result.
+    evaluated: Option<(Arc<Definition>, Evaluated)>,
+    /// The operation and phase that the next two fields are about.
+    pass: Option<(String, Phase)>,
+    /// Logical ids that were found to match the definition.
+    settled: BTreeSet<String>,
+    /// When the steps that wait are called again, by token.
+    due: BTreeMap<String, Instant>,
+    /// The tokens of the steps that this runner recorded and has not called yet.
+    fresh: BTreeSet<String>,
+    /// The tokens of the calls in progress, and of the results that have not been recorded.
+    busy: BTreeSet<String>,
+    calls: FuturesUnordered<BoxFuture<'static, Finished>>,
+    finished: Vec<Finished>,
+}
+
+// === impl Runner ===
+
+impl Runner {
+    pub(super) fn new(job: Job, region: Option<Region>, id: String) -> Self {
+        let (settled, due, fresh, busy, calls, finished) = Default::default();
+        Self { job, region, id, evaluated: None, pass: None, settled, due, fresh, busy, calls, finished }
+    }
+
+    /// Returns when the stack has no operation in progress.
+    pub(super) async fn run(mut self) -> Result<(), ApiError> {
+        loop {
+            let view = self.job.feed.view().in_region(self.region.as_ref());
+            let Some(stack) = view.stacks().stack(&self.id) else { return Ok(()) };
+            let Some(operation) = stack.running() else { return Ok(()) };
+            let pass = Some((operation.id.clone(), operation.phase));
+            if self.pass != pass {
+                (self.pass, self.settled, self.due) = (pass, BTreeSet::new(), BTreeMap::new());
+            }
+            let key = DataKey::of(stack, self.job.handlers.shared())?;
+            let blueprint = self.blueprint(stack, &key, &view).await;
+            let shared = self.job.handlers.shared();
+            let mut planner = Planner {
+                stack,
+                operation,
+                blueprint: blueprint.as_deref().map_err(String::as_str),
+                tables: view.stacks(),
+                key: &key,
+                entropy: &shared.parts.entropy,
+                now: shared.now(),
+                has_calls: !self.busy.is_empty(),
+                settled: &mut self.settled,
+                edits: Vec::new(),
+            };
+            let mut results = 0;
+            while let Some(finished) = self.finished.get(results).filter(|_| !is_full(&planner.edits)) {
+                finished.record(&mut planner);
+                results += 1;
+            }
+            if results == 0 {
+                planner.plan();
+            }
+            let edits = planner.edits;
+            if edits.is_empty() && results == 0 {
+                self.call(stack, &key, blueprint.as_ref().ok(), &view);
+                self.wait().await;
+            } else if edits.is_empty() || self.write(stack, edits).await {
+                self.release(results);
+            }
+        }
+    }
+
+    async fn blueprint(&mut self, stack: &Stack, key: &DataKey, view: &View) -> Evaluated {
+        let definition = stack.definition.as_ref().ok_or("The stack has no template.")?;
+        if let Some((_, result)) = self.evaluated.as_ref().filter(|(known, _)| Arc::ptr_eq(known, definition))
+        {
+            return result.clone();
+        }
+        let result = match key.blueprint(definition, scope(&stack.name, &stack.id, view)).await {
+            Ok(blueprint) if blueprint.problems().is_empty() => Ok(Arc::new(blueprint)),
+            Ok(blueprint) => Err(blueprint.problems().join(" ")),
+            Err(error) => Err(error.to_string()),
+        };
+        self.evaluated = Some((Arc::clone(definition), result.clone()));
+        result
+    }
+
+    /// Whether the edits are known to be in the state. Calls continue meanwhile.
+    async fn write(&mut self, stack: &Stack, edits: Vec<Edit>) -> bool {
+        let mut started = Vec::new();
+        for edit in &edits {
+            if let Edit::Put(new) = edit {
+                let old = stack
+                    .resources
+                    .get(&new.logical_id)
+                    .filter(|it| it.token == new.token)
+                    .or_else(|| stack.retired.get(&new.token));
+                started.extend(
+                    (new.step.is_some() && old.is_none_or(|old| old.step != new.step))
+                        .then(|| new.token.clone()),
+                );
+            }
+        }
+        let command =
+            Command { stack: stack.id.clone(), origin: Origin::Generation(stack.generation), edits };
+        let command = berth_model::command::Command::from(command).in_region(self.region.as_ref());
+        let (proposer, feed) = (&self.job.proposer, &self.job.feed);
+        let mut written = Box::pin(async move {
+            match proposer.propose(command).await {
+                Ok((revision, _)) => return feed.wait_for_revision(revision).await.is_ok(),
+                Err(error @ ProposeError::TooLarge { .. }) => {
+                    tracing::error!(%error, "a step of a stack cannot be recorded")
+                }
+                Err(error) => tracing::debug!(%error, "a step of a stack was not recorded"),
+            }
+            sleep(TICK).await;
+            false
+        });
+        loop {
+            tokio::select! {
+                // Cancel-safe: the proposal is polled again, and calls stay in their set.
+                is_written = &mut written => {
+                    self.fresh.extend(started.into_iter().filter(|_| is_written));
+                    return is_written;
+                }
+                Some(finished) = self.calls.next() => self.finished.push(finished),
+            }
+        }
+    }
+
+    /// Forgets the first results, which have been recorded.
+    fn release(&mut self, count: usize) {
+        for finished in self.finished.drain(..count) {
+            let token = &finished.resource.token;
+            self.busy.remove(token);
+            match finished.waited() {
+                Some(age) => {
+                    self.due.insert(token.clone(), Instant::now() + (age / 10).clamp(PAUSES.0, PAUSES.1))
+                }
+                None => self.due.remove(token),
+            };
+        }
+    }
+
+    /// Makes the calls of all steps that are due. While a phase stops, only creations finish, so that nothing is left unrecorded.
+    fn call(&mut self, stack: &Arc<Stack>, key: &DataKey, blueprint: Option<&Arc<Blueprint>>, view: &View) {
+        let Some(operation) = stack.running() else { return };
+        let now = Instant::now();
+        for resource in stack.resources.values().chain(stack.retired.values()) {
+            let Some(step) =
+                resource.step.filter(|step| operation.stop.is_none() || step.stage == Stage::Create)
+            else {
+                continue;
+            };
+            if self.due.get(&resource.token).is_some_and(|due| now < *due)
+                || !self.busy.insert(resource.token.clone())
+            {
+                continue;
+            }
+            let call = Call {
+                caller: self.job.client.resume(&operation.actor, self.region.as_ref()),
+                client: self.job.client.clone(),
+                stack: Arc::clone(stack),
+                operation: Arc::clone(operation),
+                resource: Arc::clone(resource),
+                step,
+                scope: scope(&stack.name, &stack.id, view),
+                blueprint: blueprint.cloned(),
+                key: key.clone(),
+                is_repeated: !self.fresh.remove(&resource.token),
+                elapsed: self.job.handlers.shared().now().since(step.started_at),
+            };
+            self.calls.push(call.make().boxed());
+        }
+    }
+
+    async fn wait(&mut self) {
+        tokio::select! {
+            // Cancel-safe: calls stay in their set.
+            Some(finished) = self.calls.next() => self.finished.push(finished),
+            () = sleep(TICK) => {}
+        }
+        while let Some(Some(finished)) = self.calls.next().now_or_never() {
+            self.finished.push(finished);
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! One call of a resource's type, and the edits that record its result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::cloudformation::{
+    Edit, Operation, Phase, Physical, Policy, Resource, ResourceStatus, Retired, Sealed, Stack, Stage, Step,
+    Verb,
+};
+use berth_model::core::error::ApiError;
+use berth_stack::blueprint::{Blueprint, Scope, type_of};
+use berth_stack::resource::{self, Context, Progress, Properties, Type};
+use berth_stack::{Failure, dynamic};
+
+use super::super::account::Account;
+use super::super::cut;
+use super::super::data_key::DataKey;
+use super::plan::{Planner, is_rollback};
+use crate::client::{Caller, Client};
+
+/// A step that still waits or is still retried after this time fails. Types have shorter limits of their own.
+const STEP_LIMIT: Duration = Duration::from_secs(4 * 3600);
+/// Shorter values are not hidden in messages, where they would match ordinary words.
+const SECRET_BYTES: usize = 4;
+
+/// A call to make.
+pub(super) struct Call {
+    pub(super) client: Client,
+    pub(super) caller: Result<Caller, Failure>,
+    pub(super) stack: Arc<Stack>,
+    pub(super) operation: Arc<Operation>,
+    pub(super) resource: Arc<Resource>,
+    pub(super) step: Step,
+    pub(super) scope: Scope,
+    pub(super) blueprint: Option<Arc<Blueprint>>,
+    pub(super) key: DataKey,
+    pub(super) is_repeated: bool,
+    pub(super) elapsed: Duration,
+}
+
+/// A call that was made.
+pub(super) struct Finished {
+    /// The resource as it was before.
+    pub(super) resource: Arc<Resource>,
+    /// What the call has made of its step and its physical resource.
+    step: Step,
+    physical: Option<Physical>,
+    result: Next,
+    elapsed: Duration,
+}
+
+/// What follows a call.
+enum Next {
+    /// The next stage, at once.
+    Proceed,
+    /// The same stage, later. Without a reason after a transient failure.
+    Wait(Option<String>),
+    /// Nothing. The text is the type's note.
+    Done(Option<String>),
+    Fail(String),
+}
+
+/// What a call changes as it goes.
+struct Work {
+    stage: Stage,
+    physical: resource::Physical,
+    secrets: Vec<String>,
+}
+
+fn unreadable(error: ApiError) -> Failure {
+    Failure::new(error.message)
+}
+
+// === impl Call ===
+
+impl Call {
+    pub(super) async fn make(self) -> Finished {
+        let opened =
+            self.resource.physical.as_ref().map(|physical| self.key.open_physical(physical)).transpose();
+        let before = opened.clone().ok().flatten().unwrap_or_default();
+        let hidden =
+            self.blueprint.iter().flat_map(|it| it.inputs().arguments.values()).filter(|it| it.is_hidden);
+        let secrets = hidden.map(|it| it.resolved.as_ref().unwrap_or(&it.value).clone()).collect();
+        let mut work = Work { stage: self.step.stage, physical: before.clone(), secrets };
+        let result = match opened {
+            Ok(_) => Box::pin(self.attempt(&mut work)).await,
+            Err(error) => Err(unreadable(error)),
+        };
+        let secrets = work.secrets.iter().filter(|secret| secret.len() >= SECRET_BYTES);
+        let redact =
+            |text: String| cut(&secrets.clone().fold(text, |text, secret| text.replace(secret, "****")));
+        let result = match result {
+            Ok(Next::Wait(reason)) if self.elapsed > STEP_LIMIT => {
+                Next::Fail(redact(format!("Timed out. {}", reason.unwrap_or_default())))
+            }
+            Ok(Next::Wait(reason)) => Next::Wait(reason.map(redact)),
+            Ok(Next::Done(note)) => Next::Done(note.map(redact)),
+            Ok(next) => next,
+            Err(failure) if failure.is_transient && self.elapsed <= STEP_LIMIT => Next::Wait(None),
+            Err(failure) => Next::Fail(redact(failure.message)),
+        };
+        let physical = if work.physical == before {
+            self.resource.physical.clone()
+        } else {
+            Some(Physical { attributes: self.key.seal(&work.physical.attributes), id: work.physical.id })
+        };
+        Finished {
+            resource: self.resource,
+            step: Step { stage: work.stage, ..self.step },
+            physical,
+            result,
+            elapsed: self.elapsed,
+        }
+    }
+
+    /// Stored properties with their dynamic references resolved. Unless that `is_required`, those that fail are left as they are.
+    async fn properties(
+        &self,
+        account: &Account,
+        sealed: &Sealed,
+        is_required: bool,
+        work: &mut Work,
+    ) -> Result<Properties, Failure> {
+        let stored = self.key.open(sealed).map_err(unreadable)?;
+        match dynamic::resolve(account, &stored).await {
+            Ok(resolved) => {
+                work.secrets.extend(resolved.secrets);
+                Ok(resolved.properties)
+            }
+            Err(failure) if is_required || failure.is_transient => Err(failure),
+            Err(_) => Ok(stored),
+        }
+    }
+
+    async fn attempt(&self, work: &mut Work) -> Result<Next, Failure> {
+        let resource = &*self.resource;
+        let kind = type_of(&resource.type_name)
+            .ok_or_else(|| Failure::new("The resource type is not supported."))?;
+        let account = Account { client: self.client.clone(), caller: self.caller.clone()? };
+        let is_written = matches!(work.stage, Stage::Create | Stage::Configure);
+        let properties = self.properties(&account, &resource.properties, is_written, work).await?;
+        let old = match resource.before.as_ref().filter(|_| work.stage == Stage::Configure) {
+            Some((old, _)) => Some(self.properties(&account, old, false, work).await?),
+            None => None,
+        };
+        let is_previous = |it: &&Arc<Resource>| {
+            it.retired == Some(Retired::Previous) && it.logical_id == resource.logical_id
+        };
+        let previous = self.stack.retired.values().find(is_previous).filter(|_| resource.before.is_none());
+        let replaces = previous
+            .and_then(|it| it.physical.as_ref())
+            .map(|it| self.key.open_physical(it))
+            .transpose()
+            .map_err(unreadable)?;
+        let node = self.blueprint.as_ref().and_then(|blueprint| blueprint.resource(&resource.logical_id));
+        let context = Context {
+            api: &account,
+            stack_name: &self.scope.stack_name,
+            stack_id: &self.scope.stack_id,
+            logical_id: &resource.logical_id,
+            type_name: &resource.type_name,
+            partition: &self.scope.partition,
+            region: &self.scope.region,
+            account: &self.scope.account,
+            token: &resource.token,
+            tags: &resource.tags,
+            old_tags: resource.before.as_ref().map_or(&resource.tags, |(_, tags)| tags),
+            is_repeated: self.is_repeated,
+            is_rollback: is_rollback(self.stack.status),
+            replaces: replaces.as_ref(),
+            elapsed: self.elapsed,
+            update_policy: node.and_then(|node| node.update_policy.as_ref()),
+            // Only what a rollback would not delete.
+            may_import: self.operation.may_import
+                && resource.deletion_policy == Policy::Retain
+                && !self.operation.retains_except_on_create,
+            step_id: &format!("{}-{}", resource.token, self.step.started_at.unix_ms()),
+        };
+        advance(kind, context, (old.as_ref(), &properties), work).await
+    }
+}
+
+async fn advance(
+    kind: &dyn Type,
+    context: Context<'_>,
+    (old, new): (Option<&Properties>, &Properties),
+    work: &mut Work,
+) -> Result<Next, Failure> {
+    let progress = match work.stage {
+        Stage::Create => {
+            (work.physical, work.stage) = (kind.create(context, new).await?, Stage::Configure);
+            return Ok(Next::Proceed);
+        }
+        Stage::Configure => match kind.configure(context, &mut work.physical, old, new).await? {
+            Progress::Done => {
+                work.stage = Stage::Poll;
+                kind.poll(context, &mut work.physical, new).await?
+            }
+            waiting @ Progress::Waiting(_) => waiting,
+        },
+        Stage::Poll => kind.poll(context, &mut work.physical, new).await?,
+        Stage::Delete => kind.delete(context, &work.physical, new).await?,
+    };
+    Ok(match progress {
+        Progress::Done => Next::Done(kind.note(new)),
+        Progress::Waiting(reason) => Next::Wait(Some(reason)),
+    })
+}
+
+// === impl Finished ===
+
+impl Finished {
+    /// The age of the step, if it waits.
+    pub(super) fn waited(&self) -> Option<Duration> {
+        matches!(self.result, Next::Wait(_)).then_some(self.elapsed)
+    }
+
+    /// Adds the edits, unless an earlier write whose outcome was unknown has made them.
+    pub(super) fn record(&self, planner: &mut Planner<'_>) {
+        let (stack, old) = (planner.stack, &self.resource);
+        let current = if old.retired.is_some() {
+            stack.retired.get(&old.token)
+        } else {
+            stack.resources.get(&old.logical_id)
+        };
+        let (ResourceStatus::InProgress(verb), true) = (old.status, current == Some(old)) else { return };
+        let new = Resource { physical: self.physical.clone(), step: Some(self.step), ..Resource::clone(old) };
+        match &self.result {
+            Next::Proceed => {
+                planner.announce(&Resource {
+                    reason: Some("Resource creation Initiated".to_owned()),
+                    ..new.clone()
+                });
+                planner.edits.push(Edit::Put(Arc::new(Resource { reason: None, ..new })));
+            }
+            Next::Wait(Some(reason)) if old.reason.as_ref() != Some(reason) => {
+                planner.report(new, old.status, Some(reason))
+            }
+            Next::Wait(_) => planner.edits.extend((new != **old).then(|| Edit::Put(Arc::new(new)))),
+            Next::Done(_) if verb == Verb::Delete => planner.forget(&new, ResourceStatus::Complete(verb)),
+            Next::Done(note) => planner.report(
+                Resource { step: None, before: None, ..new },
+                ResourceStatus::Complete(verb),
+                note.as_deref(),
+            ),
+            Next::Fail(reason) => {
+                planner.report(Resource { step: None, ..new }, ResourceStatus::Failed(verb), Some(reason));
+                if planner.operation.phase != Phase::Cleanup {
+                    let what = if verb == Verb::Create { "create" } else { "update" };
+                    planner.stop(&format!(
+                        "The following resource(s) failed to {what}: [{}]. {reason}",
+                        old.logical_id
+                    ));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Finds the stacks and change sets that requests name. Clients compare these error messages.
+
+use std::sync::Arc;
+
+use berth_model::cloudformation::view::invalid;
+use berth_model::cloudformation::{ChangeSet, Stack, Status};
+use berth_model::core::error::{ApiError, StackError};
+use berth_model::state::State;
+use berth_proto::cloudformation::v1 as pb;
+
+/// A stack by name or ARN. The ARN also finds one that was deleted recently.
+pub(super) fn stack<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Stack>, ApiError> {
+    view.stacks().stack(reference).ok_or_else(|| invalid(format!("Stack with id {reference} does not exist")))
+}
+
+/// A stack that has not been deleted.
+pub(super) fn live<'a>(reference: &str, view: &'a State) -> Result<&'a Arc<Stack>, ApiError> {
+    let found = view.stacks().stack(reference).filter(|stack| stack.status != Status::DeleteComplete);
+    found.ok_or_else(|| invalid(format!("Stack [{reference}] does not exist")))
+}
+
+/// A change set by its ARN, or by its name and its stack.
+pub(super) fn change_set<'a>(
+    stack: &str,
+    reference: &str,
+    view: &'a State,
+) -> Result<(&'a Arc<Stack>, &'a Arc<ChangeSet>), ApiError> {
+    let found = if reference.starts_with("arn:") {
+        let name = reference.split('/').nth(1).unwrap_or_default();
+        let mut named =
+            view.stacks().stacks().filter_map(|stack| Some((stack, stack.change_sets.get(name)?)));
+        named.find(|(_, set)| set.id == reference)
+    } else {
+        let stack = live(stack, view)?;
+        stack.change_sets.get(reference).map(|set| (stack, set))
+    };
+    found.ok_or_else(|| {
+        ApiError::new(StackError::ChangeSetNotFound.into(), format!("ChangeSet [{reference}] does not exist"))
+    })
+}
+
+/// The stack that is named, or that has the physical resource.
+pub(super) fn owner<'a>(
+    request: &pb::DescribeStackResourcesRequest,
+    view: &'a State,
+) -> Result<&'a Arc<Stack>, ApiError> {
+    let id = request.physical_resource_id();
+    if id.is_empty() || !request.stack_name().is_empty() {
+        return stack(request.stack_name(), view);
+    }
+    let has_it =
+        |stack: &&Arc<Stack>| stack.resources.values().flat_map(|it| &it.physical).any(|it| it.id == id);
+    view.stacks().stacks().find(has_it).ok_or_else(|| invalid(format!("Stack for {id} does not exist")))
+}

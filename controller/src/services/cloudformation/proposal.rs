@@ -1,0 +1,275 @@
+//! Turns the template and parameters of a request into a definition, and finds all its problems before anything is created.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use berth_model::cloudformation::view::invalid;
+use berth_model::cloudformation::{Definition, PlannedChange, Stack};
+use berth_model::core::error::{ApiError, Exception, StackError};
+use berth_model::core::tag;
+use berth_model::state::View;
+use berth_proto::cloudformation::v1 as pb;
+use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
+use berth_stack::template::{Argument, Template};
+use berth_stack::{Api as _, Failure, nested};
+use serde_json::{Value, json};
+
+use super::account::Account;
+use super::data_key::{DataKey, compute};
+use super::preview::preview;
+
+/// How often the result of a lookup may lead to another.
+const ROUNDS: usize = 4;
+/// Templates select up to three zones.
+const ZONES: usize = 3;
+const CAPABILITIES: [&str; 3] = ["CAPABILITY_IAM", "CAPABILITY_NAMED_IAM", "CAPABILITY_AUTO_EXPAND"];
+
+/// What a request wants a stack to be.
+pub(super) struct Wanted<'a> {
+    pub(super) template: String,
+    pub(super) parameters: &'a [pb::Parameter],
+    /// `None` keeps the stack's.
+    pub(super) tags: Option<&'a [pb::Tag]>,
+    pub(super) capabilities: &'a [String],
+}
+
+/// The stack that a request is about, which may not exist yet.
+pub(super) struct Subject {
+    pub(super) stack: Option<Arc<Stack>>,
+    pub(super) scope: Scope,
+    pub(super) key: DataKey,
+    pub(super) account: Account,
+    pub(super) view: View,
+}
+
+/// A definition, and what it would do.
+pub(super) struct Proposal {
+    pub(super) definition: Arc<Definition>,
+    pub(super) changes: Vec<PlannedChange>,
+    /// Why it cannot be applied.
+    pub(super) problems: Vec<String>,
+    /// Whether the stack has this definition already.
+    pub(super) is_current: bool,
+}
+
+pub(super) async fn propose(wanted: Wanted<'_>, subject: &Subject) -> Result<Proposal, ApiError> {
+    let current = subject.stack.as_ref().and_then(|stack| stack.definition.as_ref());
+    let previous: Inputs = current.map(|it| subject.key.open(&it.inputs)).transpose()?.unwrap_or_default();
+    let tags = match wanted.tags {
+        Some(tags) => tags_of(tags)?,
+        None => current.map(|definition| definition.tags.clone()).unwrap_or_default(),
+    };
+    let text = wanted.template.clone();
+    let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
+    let mut arguments = arguments(&template, wanted.parameters, &previous)?;
+    resolve_stored(&template, &mut arguments, &subject.account).await?;
+    let (blueprint, mut problems) =
+        evaluate(template, Inputs { arguments, lookups: Vec::new() }, subject).await?;
+    check_capabilities(blueprint.capability(), wanted.capabilities)?;
+    problems.extend(nested_problems(&blueprint, &subject.account).await?);
+
+    let (blueprint, checked) = (Arc::new(blueprint), tags.clone());
+    let (stack, key, account, view) =
+        (subject.stack.clone(), subject.key.clone(), subject.account.clone(), subject.view.clone());
+    let evaluated = Arc::clone(&blueprint);
+    let (found, preview) = compute(move || {
+        (evaluated.check(&account), preview(&evaluated, &checked, stack.as_deref(), &key, view.stacks()))
+    })
+    .await?;
+    problems.extend(found);
+    // A broken template makes the comparison report the same again.
+    problems.extend(preview.problems.into_iter().filter(|_| blueprint.problems().is_empty()));
+
+    let inputs = blueprint.inputs();
+    let has_same_text =
+        |it: &Definition| subject.key.open_text(&it.template).is_ok_and(|text| text == wanted.template);
+    let is_current = preview.changes.is_empty()
+        && previous == *inputs
+        && subject.stack.as_ref().is_some_and(|stack| stack.stable.is_none())
+        && current.is_some_and(|it| it.tags == tags && has_same_text(it));
+    let imports = inputs.lookups.iter().filter_map(|(lookup, value)| match lookup {
+        Lookup::Export(name) => Some((name.clone(), value.as_str()?.to_owned())),
+        Lookup::Output(..) | Lookup::Zones => None,
+    });
+    let definition = Definition {
+        template: subject.key.seal_text(&wanted.template),
+        inputs: subject.key.seal(inputs),
+        description: blueprint.template().description().map(|text| super::cut(&text)),
+        tags,
+        capabilities: wanted.capabilities.to_vec(),
+        imports: imports.collect(),
+    };
+    Ok(Proposal { definition: Arc::new(definition), changes: preview.changes, problems, is_current })
+}
+
+fn tags_of(tags: &[pb::Tag]) -> Result<BTreeMap<String, String>, ApiError> {
+    let tags: Vec<_> = tags
+        .iter()
+        .map(|it| berth_proto::ecs::v1::Tag { key: it.key.clone(), value: it.value.clone() })
+        .collect();
+    Ok(tag::parse(&tags)?.into_iter().map(|tag| (tag.key, tag.value)).collect())
+}
+
+fn check_capabilities(needed: Option<&str>, given: &[String]) -> Result<(), ApiError> {
+    if let Some(other) = given.iter().find(|it| !CAPABILITIES.contains(&it.as_str())) {
+        return Err(invalid(format!("The capability {other} must be one of {}.", CAPABILITIES.join(", "))));
+    }
+    match needed.filter(|needed| !given.iter().any(|it| it == needed || it == "CAPABILITY_NAMED_IAM")) {
+        Some(needed) => Err(ApiError::new(
+            StackError::InsufficientCapabilities.into(),
+            format!("Requires capabilities : [{needed}]"),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn arguments(
+    template: &Template,
+    given: &[pb::Parameter],
+    previous: &Inputs,
+) -> Result<BTreeMap<String, Argument>, ApiError> {
+    let given: BTreeMap<_, _> =
+        given.iter().map(|parameter| (parameter.parameter_key(), parameter)).collect();
+    let unknown: Vec<_> =
+        given.keys().copied().filter(|name| !template.parameters.contains_key(*name)).collect();
+    if !unknown.is_empty() {
+        return Err(invalid(format!("Parameters: [{}] do not exist in the template", unknown.join(", "))));
+    }
+    let (mut arguments, mut missing) = (BTreeMap::new(), Vec::new());
+    for (name, parameter) in &template.parameters {
+        let mut is_hidden = parameter.is_hidden;
+        let value = match given.get(name.as_str()) {
+            Some(given) if given.use_previous_value() => {
+                let old = previous.arguments.get(name).filter(|_| given.parameter_value().is_empty());
+                let old = old.ok_or_else(|| {
+                    invalid(format!(
+                        "Parameter '{name}' has UsePreviousValue, and also a value or no previous one."
+                    ))
+                })?;
+                is_hidden |= old.is_hidden;
+                Some(old.value.clone())
+            }
+            Some(given) => Some(given.parameter_value().to_owned()),
+            None => parameter.default.clone(),
+        };
+        let Some(value) = value else {
+            missing.push(name.as_str());
+            continue;
+        };
+        parameter.check(&value).map_err(|problem| invalid(format!("Parameter '{name}' {problem}")))?;
+        arguments.insert(name.clone(), Argument { value, resolved: None, is_hidden });
+    }
+    if missing.is_empty() {
+        Ok(arguments)
+    } else {
+        Err(invalid(format!("Parameters: [{}] must have values", missing.join(", "))))
+    }
+}
+
+/// The error of a request whose own call failed. Clients retry it if that may help.
+fn passed_on(subject: &str, failure: &Failure) -> ApiError {
+    let message = format!("{subject}: {failure}");
+    if failure.is_transient { ApiError::new(Exception::Throttling, message) } else { invalid(message) }
+}
+
+async fn resolve_stored(
+    template: &Template,
+    arguments: &mut BTreeMap<String, Argument>,
+    account: &Account,
+) -> Result<(), ApiError> {
+    for (name, argument) in arguments.iter_mut().filter(|(name, _)| template.parameters[*name].is_stored()) {
+        let subject = format!("Unable to fetch parameter {name} from Parameter Store");
+        let response = account.call("ssm", "GetParameters", json!({"Names": [argument.value]})).await;
+        let found = &response.map_err(|failure| passed_on(&subject, &failure))?["Parameters"][0];
+        argument.resolved = Some(match found["Value"].as_str() {
+            Some(_) if found["Type"] == "SecureString" => {
+                return Err(invalid(format!("{subject}: it is a SecureString.")));
+            }
+            Some(value) => value.to_owned(),
+            None => return Err(invalid(format!("{subject}: {} does not exist.", argument.value))),
+        });
+    }
+    Ok(())
+}
+
+/// Evaluates the template with all its lookups. Those that fail are returned as problems.
+async fn evaluate(
+    template: Arc<Template>,
+    mut inputs: Inputs,
+    subject: &Subject,
+) -> Result<(Blueprint, Vec<String>), ApiError> {
+    for _ in 0..ROUNDS {
+        let (template, known, scope) = (Arc::clone(&template), inputs.clone(), subject.scope.clone());
+        let blueprint = compute(move || Blueprint::new(template, known, scope)).await?;
+        let mut problems = Vec::new();
+        for lookup in blueprint.missing() {
+            match look_up(lookup, subject).await {
+                Ok(value) => inputs.lookups.push((lookup.clone(), value)),
+                Err(failure) if failure.is_transient => return Err(passed_on("A lookup failed", &failure)),
+                Err(failure) => problems.push(failure.message),
+            }
+        }
+        if blueprint.missing().is_empty() || !problems.is_empty() {
+            return Ok((blueprint, problems));
+        }
+    }
+    Err(invalid("The names of imported values depend on each other too deeply."))
+}
+
+async fn look_up(lookup: &Lookup, subject: &Subject) -> Result<Value, Failure> {
+    match lookup {
+        Lookup::Export(name) => {
+            let export =
+                subject.view.stacks().export(name).filter(|(stack, _)| stack.id != subject.scope.stack_id);
+            export
+                .map(|(_, output)| output.value.as_str().into())
+                .ok_or_else(|| Failure::new(format!("No export named {name} found.")))
+        }
+        Lookup::Output(stack, key) => {
+            let response =
+                subject.account.call("cloudformation", "DescribeStacks", json!({"StackName": stack})).await?;
+            let output = response["Stacks"][0]["Outputs"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|it| it["OutputKey"] == *key);
+            output
+                .map(|it| it["OutputValue"].clone())
+                .ok_or_else(|| Failure::new(format!("The stack {stack} has no output {key}.")))
+        }
+        Lookup::Zones => {
+            let response = subject.account.call("ec2", "DescribeAvailabilityZones", json!({})).await?;
+            let zones = response["availabilityZoneInfo"].as_array().map_or(&[][..], Vec::as_slice);
+            Ok(zones
+                .iter()
+                .cycle()
+                .take(zones.len().max(ZONES))
+                .map(|zone| zone["zoneName"].clone())
+                .collect())
+        }
+    }
+}
+
+/// What is known of nested templates without their parameters. The rest is found when each nested stack begins.
+async fn nested_problems(blueprint: &Blueprint, account: &Account) -> Result<Vec<String>, ApiError> {
+    let mut problems = Vec::new();
+    for resource in
+        blueprint.resources().iter().map(|node| &node.declared).filter(|it| it.type_name == nested::TYPE)
+    {
+        let Some(url) = resource.properties.get("TemplateURL").filter(|url| url.is_string()) else {
+            continue;
+        };
+        let id = &resource.logical_id;
+        match account.call("cloudformation", "ValidateTemplate", json!({"TemplateURL": url})).await {
+            Ok(response) => {
+                let found = response["Problems"].as_array().into_iter().flatten().filter_map(Value::as_str);
+                problems.extend(found.map(|problem| format!("{id}/{problem}")));
+            }
+            Err(failure) if failure.is_transient => return Err(passed_on(id, &failure)),
+            // A role may be allowed to create stacks and not to validate them.
+            Err(failure) if failure.code.starts_with("AccessDenied") => {}
+            Err(failure) => problems.push(format!("{id}: {failure}")),
+        }
+    }
+    Ok(problems)
+}

@@ -1,0 +1,246 @@
+//! What the handlers that change a stack share: the caller, the stack's principal, and a new operation.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_model::cloudformation::view::{arn, invalid};
+use berth_model::cloudformation::{
+    Begin, Command, Edit, OnFailure, Operation, Origin, Phase, Source, Stack, Status, Verb,
+};
+use berth_model::core::arn::uuid;
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::Region;
+use berth_model::state::{State, View};
+use berth_proto::cloudformation::v1 as pb;
+use tonic::Request;
+
+use super::account::{Account, SERVICE_PRINCIPAL};
+use super::data_key::{DataKey, scope};
+use super::proposal::Subject;
+use super::source;
+use crate::api::auth::Principal;
+use crate::api::error::{Error, Unauthenticated};
+use crate::api::handlers::{Handlers, Shared};
+use crate::client::{Caller, Client};
+use crate::region::Chosen;
+
+/// The longest name of a stack or change set. Source: CloudFormation's API.
+const NAME_BYTES: usize = 128;
+
+/// A request that changes a stack.
+pub(super) struct Session {
+    pub(super) shared: Arc<Shared>,
+    client: Client,
+    caller: Caller,
+    region: Option<Region>,
+}
+
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
+    let is_valid = name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.len() <= NAME_BYTES
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    let message = || {
+        format!("{what} must start with a letter, and have at most {NAME_BYTES} letters, digits and hyphens.")
+    };
+    if is_valid { Ok(()) } else { Err(invalid(message())) }
+}
+
+/// Rejects the settings that are accepted only with their defaults.
+pub(super) fn check_unsupported(
+    notification_arns: &[String],
+    rollback: Option<&pb::RollbackConfiguration>,
+    deployment: Option<&pb::DeploymentConfig>,
+) -> Result<(), ApiError> {
+    if !notification_arns.is_empty() {
+        return Err(invalid("NotificationARNs are not supported."));
+    }
+    if rollback.is_some_and(|it| !it.rollback_triggers.is_empty()) {
+        return Err(invalid(
+            "Rollback triggers are not supported. Use the alarms of the service's DeploymentConfiguration.",
+        ));
+    }
+    if deployment.is_some_and(|it| !matches!(it.mode(), "" | "STANDARD")) {
+        return Err(invalid("Only the deployment mode STANDARD is supported."));
+    }
+    Ok(())
+}
+
+/// `OnFailure` or `OnStackFailure`, which exclude `DisableRollback`.
+pub(super) fn on_failure(name: &str, disables_rollback: bool) -> Result<Option<OnFailure>, ApiError> {
+    match (name, disables_rollback) {
+        ("", false) => Ok(None),
+        ("" | "DO_NOTHING", _) => Ok(Some(OnFailure::DoNothing)),
+        ("ROLLBACK", false) => Ok(Some(OnFailure::Rollback)),
+        ("DELETE", false) => Ok(Some(OnFailure::Delete)),
+        (_, false) => Err(invalid("OnFailure must be DO_NOTHING, ROLLBACK or DELETE.")),
+        (_, true) => Err(invalid("Either DisableRollback or OnFailure can be specified, not both.")),
+    }
+}
+
+/// Whether a request repeats the one that started the stack's newest operation.
+pub(super) fn is_repeat(stack: &Stack, token: &str, verb: Verb) -> bool {
+    stack.operation.as_ref().is_some_and(|it| it.verb == verb && it.client_token.as_deref() == Some(token))
+}
+
+pub(super) fn check_updatable(stack: &Stack) -> Result<(), ApiError> {
+    if stack.status.allows_update() {
+        return Ok(());
+    }
+    Err(invalid(format!("Stack:{} is in {} state and can not be updated.", stack.id, stack.status.name())))
+}
+
+/// The origin of a command that does not depend on how far the operation in progress is.
+pub(super) fn origin(stack: &Stack) -> Origin {
+    stack
+        .running()
+        .map_or(Origin::Generation(stack.generation), |it| Origin::Operation(it.id.clone(), it.phase))
+}
+
+pub(super) fn command(stack: &Stack, edits: Vec<Edit>) -> berth_model::command::Command {
+    Command { stack: stack.id.clone(), origin: origin(stack), edits }.into()
+}
+
+/// The edits that start an operation.
+pub(super) fn start(
+    operation: Operation,
+    role_arn: Option<String>,
+    source: Source,
+    status: Status,
+) -> Vec<Edit> {
+    let begin = Edit::Begin(Box::new(Begin { operation, role_arn, source }));
+    vec![begin, Edit::Status(status, Some("User Initiated".to_owned()))]
+}
+
+/// The role that a request names, or else the stack's.
+pub(super) fn role(given: &str, stack: Option<&Stack>) -> Option<String> {
+    Some(given.to_owned()).filter(|role| !role.is_empty()).or_else(|| stack?.role_arn.clone())
+}
+
+/// Adapts an update to its stack.
+pub(super) fn update_of(stack: &Stack, operation: Operation, view: &State) -> Operation {
+    let parent = stack.ancestors.last().and_then(|id| view.stacks().stack(id)?.running());
+    // A stack whose creation failed has nothing to roll back to.
+    let has_completed =
+        stack.resources.values().any(|resource| resource.is_committed) || stack.resources.is_empty();
+    Operation {
+        parent: parent
+            .filter(|it| it.phase == Phase::Apply && it.verb == Verb::Update)
+            .map(|it| it.id.clone()),
+        on_failure: if has_completed { operation.on_failure } else { OnFailure::DoNothing },
+        ..operation
+    }
+}
+
+// === impl Session ===
+
+impl Session {
+    pub(super) fn of<Q>(handlers: &Handlers, request: &Request<Q>) -> Result<Self, Error> {
+        let principal =
+            request.extensions().get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
+        let region = Chosen::of(request.extensions()).cloned();
+        let client = Client::of(handlers)
+            .ok_or_else(|| ApiError::new(Exception::Server, "The controller is shutting down."))?;
+        let caller = Caller::new(principal, region.as_ref());
+        Ok(Self { shared: Arc::clone(handlers.shared()), client, caller, region })
+    }
+
+    pub(super) async fn view(&self) -> Result<View, Error> {
+        self.shared.linearized_view(self.region.as_ref()).await
+    }
+
+    pub(super) fn new_id(&self) -> String {
+        uuid(self.shared.parts.entropy.u128())
+    }
+
+    /// The principal of a stack's calls: its role, or else the caller.
+    fn account(&self, role: Option<&str>, stack_id: &str) -> Result<Account, ApiError> {
+        let assumed =
+            role.map(|role| self.client.assume(role, SERVICE_PRINCIPAL, stack_id, self.region.as_ref()));
+        let caller = assumed.transpose().map_err(|failure| invalid(failure.message))?;
+        Ok(Account { client: self.client.clone(), caller: caller.unwrap_or_else(|| self.caller.clone()) })
+    }
+
+    /// An operation with default settings.
+    pub(super) fn operation(
+        &self,
+        verb: Verb,
+        token: &str,
+        role: Option<&str>,
+        stack_id: &str,
+    ) -> Result<Operation, ApiError> {
+        Ok(Operation {
+            id: self.new_id(),
+            verb,
+            phase: Phase::Apply,
+            actor: self.account(role, stack_id)?.caller.stored(self.shared.now()),
+            client_token: Some(token.to_owned()).filter(|token| !token.is_empty()),
+            on_failure: OnFailure::Rollback,
+            retains_except_on_create: false,
+            skipped: BTreeSet::new(),
+            is_forced: false,
+            may_import: false,
+            timeout_minutes: None,
+            parent: None,
+            stop: None,
+        })
+    }
+
+    /// A stack that exists, and the origin of a command that requires it to be unchanged.
+    pub(super) fn existing(
+        &self,
+        stack: &Arc<Stack>,
+        role: Option<&str>,
+        view: &View,
+    ) -> Result<(Subject, Origin), ApiError> {
+        let subject = Subject {
+            stack: Some(Arc::clone(stack)),
+            scope: scope(&stack.name, &stack.id, view),
+            key: DataKey::of(stack, &self.shared)?,
+            account: self.account(role, &stack.id)?,
+            view: view.clone(),
+        };
+        Ok((subject, Origin::Generation(stack.generation)))
+    }
+
+    /// A stack that does not exist yet, and the origin of the command that creates it.
+    pub(super) fn absent(
+        &self,
+        name: &str,
+        ancestors: Vec<String>,
+        role: Option<&str>,
+        view: &View,
+    ) -> Result<(Subject, Origin), ApiError> {
+        check_name("StackName", name)?;
+        let (id, (key, sealed_key)) =
+            (arn("stack", name, &self.new_id(), view), DataKey::generate(name, &self.shared));
+        let subject = Subject {
+            stack: None,
+            scope: scope(name, &id, view),
+            key,
+            account: self.account(role, &id)?,
+            view: view.clone(),
+        };
+        Ok((subject, Origin::Absent { name: name.to_owned(), sealed_key, ancestors }))
+    }
+
+    /// The template of an update or change set.
+    pub(super) async fn template(
+        &self,
+        (body, url): (&str, &str),
+        uses_previous: bool,
+        subject: &Subject,
+    ) -> Result<String, Error> {
+        if !uses_previous {
+            return source::text(&self.shared, body, url).await;
+        }
+        let definition = subject
+            .stack
+            .as_ref()
+            .and_then(|stack| stack.definition.as_ref())
+            .filter(|_| body.is_empty() && url.is_empty());
+        let definition = definition.ok_or_else(|| {
+            invalid("UsePreviousTemplate needs a stack with a template, and no other template.")
+        })?;
+        Ok(subject.key.open_text(&definition.template)?)
+    }
+}

@@ -1,0 +1,37 @@
+//! The error codes that only CloudFormation has.
+
+use serde::{Deserialize, Serialize};
+
+use super::Exception;
+
+/// The variants are named as AWS names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "AWS documents them")]
+pub enum StackError {
+    Validation,
+    AlreadyExists,
+    ChangeSetNotFound,
+    InsufficientCapabilities,
+    InvalidChangeSetStatus,
+}
+
+// === impl StackError ===
+
+impl StackError {
+    /// The name on the wire.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Validation => "ValidationError",
+            Self::AlreadyExists => "AlreadyExistsException",
+            Self::ChangeSetNotFound => "ChangeSetNotFound",
+            Self::InsufficientCapabilities => "InsufficientCapabilitiesException",
+            Self::InvalidChangeSetStatus => "InvalidChangeSetStatus",
+        }
+    }
+}
+
+impl From<StackError> for Exception {
+    fn from(error: StackError) -> Self {
+        Self::Stack(error)
+    }
+}

@@ -1,0 +1,249 @@
+//! A template with its parameters: which resources it has, in which order, and with which properties.
+//!
+//! A blueprint is a pure function of the template and its [`Inputs`], so a new leader and a rollback get the same one.
+
+mod build;
+mod evaluate;
+mod graph;
+mod logic;
+mod loops;
+mod strings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use self::evaluate::{Evaluator, size};
+use crate::api::Api;
+use crate::limits::{OUTPUT_BYTES, PROPERTY_BYTES};
+use crate::nested::{self, Nested};
+use crate::resource::{self, Declared, Properties, Type};
+use crate::template::{self, Argument, Template, is_unknown, text};
+
+/// The value of `Ref` or of an attribute of a resource. `None` if it is not known yet.
+pub type Resolve<'a> = &'a dyn Fn(&str, Option<&str>) -> Result<Option<Value>, String>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Blueprint {
+    template: Arc<Template>,
+    inputs: Inputs,
+    scope: Scope,
+    conditions: BTreeMap<String, bool>,
+    resources: Vec<Node>,
+    index: BTreeMap<String, usize>,
+    outputs: Map<String, Value>,
+    problems: Vec<String>,
+    missing: BTreeSet<Lookup>,
+}
+
+/// What a template's evaluation needs from outside. It is stored as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inputs {
+    /// The values of the parameters.
+    pub arguments: BTreeMap<String, Argument>,
+    /// The results of lookups.
+    pub lookups: Vec<(Lookup, Value)>,
+}
+
+/// A value that is read from the account before an operation begins.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Lookup {
+    /// An export, by name.
+    Export(String),
+    /// An output, by stack and name.
+    Output(String, String),
+    /// The availability zones.
+    Zones,
+}
+
+/// The values of the pseudo parameters.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs, reason = "named after the pseudo parameters")]
+pub struct Scope {
+    pub partition: String,
+    pub region: String,
+    pub account: String,
+    pub stack_name: String,
+    pub stack_id: String,
+}
+
+/// A resource whose condition is true.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Its name, its type, and its properties as far as they are known.
+    pub declared: Declared,
+    /// The logical ids of the resources that it needs.
+    pub depends_on: Vec<String>,
+    /// Its `DeletionPolicy`.
+    pub deletion_policy: Policy,
+    /// Its `UpdateReplacePolicy`.
+    pub replace_policy: Policy,
+    /// Its `UpdatePolicy`.
+    pub update_policy: Option<Value>,
+    source: Value,
+}
+
+/// A `DeletionPolicy` or `UpdateReplacePolicy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "AWS documents them")]
+pub enum Policy {
+    Delete,
+    Retain,
+    RetainExceptOnCreate,
+}
+
+/// An output whose condition is true.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Output {
+    /// Its name.
+    pub key: String,
+    /// Its value, if it is known.
+    pub value: Option<String>,
+    /// Its description.
+    pub description: Option<String>,
+    /// The name of its export, if that is known.
+    pub export: Option<String>,
+}
+
+/// The resource type of this name, nested stacks included.
+pub fn type_of(name: &str) -> Option<&'static dyn Type> {
+    if name == nested::TYPE { Some(&Nested) } else { resource::lookup(name) }
+}
+
+/// The problem with a resource whose type is not supported.
+pub fn unsupported(logical_id: &str, type_name: &str) -> String {
+    format!("{logical_id}: The resource type {type_name} is not supported.")
+}
+
+fn evaluate_properties(evaluator: &mut Evaluator<'_>, source: &Value) -> Result<Properties, String> {
+    match evaluator.value(source)? {
+        Value::Null => Ok(Properties::new()),
+        value if size(&value) > PROPERTY_BYTES => {
+            Err(format!("Its properties have more than {PROPERTY_BYTES} bytes."))
+        }
+        value if template::function(&value).is_some() => Err("Properties must be an object.".to_owned()),
+        Value::Object(properties) => Ok(properties),
+        _ => Err("Properties must be an object.".to_owned()),
+    }
+}
+
+fn evaluate_output(evaluator: &mut Evaluator<'_>, key: &str, entry: &Value) -> Result<Output, String> {
+    let mut field = |name: &str, source: &Value| match evaluator.value(source)? {
+        value if value.is_null() || template::function(&value).is_some() => Ok(None),
+        value => match text(&value) {
+            Some(text) if text.len() <= OUTPUT_BYTES => Ok(Some(text)),
+            _ => Err(format!("Its {name} must be a string of at most {OUTPUT_BYTES} bytes.")),
+        },
+    };
+    if entry["Value"].is_null() {
+        return Err("Every output must have a Value.".to_owned());
+    }
+    Ok(Output {
+        key: key.to_owned(),
+        value: field("Value", &entry["Value"])?,
+        description: field("Description", &entry["Description"])?,
+        export: field("export name", &entry["Export"]["Name"])?,
+    })
+}
+
+// === impl Inputs ===
+
+impl Inputs {
+    fn lookup(&self, wanted: &Lookup) -> Option<&Value> {
+        self.lookups.iter().find(|(lookup, _)| lookup == wanted).map(|(_, value)| value)
+    }
+}
+
+// === impl Blueprint ===
+
+impl Blueprint {
+    /// Evaluates what does not depend on resources. See [`Self::missing`] and [`Self::check`] for whether it can be used.
+    pub fn new(template: Arc<Template>, inputs: Inputs, scope: Scope) -> Self {
+        build::build(template, inputs, scope)
+    }
+
+    /// The lookups to add to the inputs. Their results may lead to further ones.
+    pub fn missing(&self) -> &BTreeSet<Lookup> {
+        &self.missing
+    }
+
+    /// The problems of the template itself, one sentence each.
+    pub fn problems(&self) -> &[String] {
+        &self.problems
+    }
+
+    /// All problems, those of its resources' types and properties included. Most start with a logical id.
+    pub fn check(&self, api: &dyn Api) -> Vec<String> {
+        let mut problems = self.problems.clone();
+        let declared: Vec<_> = self.resources.iter().map(|node| node.declared.clone()).collect();
+        for resource @ Declared { logical_id, type_name, .. } in &declared {
+            match type_of(type_name) {
+                Some(kind) => {
+                    problems.extend(kind.check(api, resource).iter().map(|it| format!("{logical_id}: {it}")))
+                }
+                None => problems.push(unsupported(logical_id, type_name)),
+            }
+        }
+        problems.extend(resource::review(&declared).iter().map(|(id, problem)| format!("{id}: {problem}")));
+        problems
+    }
+
+    /// Its template.
+    pub fn template(&self) -> &Template {
+        &self.template
+    }
+
+    /// Its inputs.
+    pub fn inputs(&self) -> &Inputs {
+        &self.inputs
+    }
+
+    /// Its pseudo parameters.
+    pub fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    /// Its resources, each after those that it depends on.
+    pub fn resources(&self) -> &[Node] {
+        &self.resources
+    }
+
+    /// The resource with this logical id.
+    pub fn resource(&self, logical_id: &str) -> Option<&Node> {
+        self.resources.get(*self.index.get(logical_id)?)
+    }
+
+    /// The capability that its caller must acknowledge.
+    pub fn capability(&self) -> Option<&'static str> {
+        let declared = self.resources.iter().map(|node| &node.declared);
+        template::capability(declared.map(|it| (it.type_name.as_str(), Some(&it.properties))))
+    }
+
+    /// The properties of one of its resources. They are complete if `resolve` knows every resource that it depends on.
+    pub fn properties(&self, node: &Node, resolve: Resolve<'_>) -> Result<Properties, String> {
+        if !node.declared.properties.values().any(is_unknown) {
+            return Ok(node.declared.properties.clone());
+        }
+        evaluate_properties(&mut self.evaluator(resolve), &node.source)
+    }
+
+    /// Its outputs.
+    pub fn outputs(&self, resolve: Resolve<'_>) -> Result<Vec<Output>, String> {
+        let mut evaluator = self.evaluator(resolve);
+        let outputs = self.outputs.iter().map(|(key, entry)| {
+            evaluate_output(&mut evaluator, key, entry).map_err(|problem| format!("Output {key}: {problem}"))
+        });
+        outputs.collect()
+    }
+
+    fn evaluator<'a>(&'a self, resolve: Resolve<'a>) -> Evaluator<'a> {
+        let mut evaluator = Evaluator::new(&self.template, &self.inputs, &self.scope, resolve);
+        evaluator.conditions.clone_from(&self.conditions);
+        evaluator
+    }
+}

@@ -1,0 +1,97 @@
+//! Conditions and rules.
+
+use serde_json::{Map, Value};
+
+use super::evaluate::{Evaluator, arguments, string};
+use crate::template::{function, is_unknown, text};
+
+/// Scalars are compared as text.
+fn is_equal(left: &Value, right: &Value) -> bool {
+    text(left).zip(text(right)).map_or_else(|| left == right, |(left, right)| left == right)
+}
+
+// === impl Evaluator ===
+
+impl Evaluator<'_> {
+    /// Computes a condition, and those that it refers to, from their `definitions`.
+    pub(super) fn define(&mut self, name: &str, definitions: &Map<String, Value>) -> Result<bool, String> {
+        let Some(definition) = definitions.get(name).filter(|_| !self.conditions.contains_key(name)) else {
+            return self.condition(name);
+        };
+        let truth = self.truth(definition, definitions)?;
+        self.conditions.insert(name.to_owned(), truth);
+        Ok(truth)
+    }
+
+    /// The descriptions of a rule's assertions that do not hold.
+    pub(super) fn violations(&mut self, rule: &Value) -> Result<Vec<String>, String> {
+        let (none, mut violations) = (Map::new(), Vec::new());
+        if rule["RuleCondition"].is_null() || self.truth(&rule["RuleCondition"], &none)? {
+            for assertion in rule["Assertions"].as_array().ok_or("A rule needs a list of Assertions.")? {
+                if !self.truth(&assertion["Assert"], &none)? {
+                    violations.push(
+                        text(&assertion["AssertDescription"])
+                            .unwrap_or_else(|| "An assertion failed.".to_owned()),
+                    );
+                }
+            }
+        }
+        Ok(violations)
+    }
+
+    fn truth(&mut self, value: &Value, definitions: &Map<String, Value>) -> Result<bool, String> {
+        self.deeper(|this| match (value.get("Condition"), function(value)) {
+            (Some(name), _) => this.define(&string("Condition", name)?, definitions),
+            (None, Some((name, argument))) if !matches!(name, "Ref" | "Fn::FindInMap" | "Fn::If") => {
+                this.logic(name, argument, definitions)
+            }
+            (None, _) => {
+                let truth = text(&this.known(value)?).and_then(|text| text.parse().ok());
+                truth.ok_or_else(|| "A condition must be true or false.".to_owned())
+            }
+        })
+    }
+
+    pub(super) fn logic(
+        &mut self,
+        name: &str,
+        argument: &Value,
+        definitions: &Map<String, Value>,
+    ) -> Result<bool, String> {
+        match name {
+            "Fn::Not" => Ok(!self.truth(&arguments::<1>(name, argument)?[0], definitions)?),
+            "Fn::And" | "Fn::Or" => {
+                let operands =
+                    argument.as_array().ok_or_else(|| format!("{name} takes a list of conditions."))?;
+                let truths: Vec<_> =
+                    operands.iter().map(|it| self.truth(it, definitions)).collect::<Result<_, _>>()?;
+                Ok(if name == "Fn::And" { !truths.contains(&false) } else { truths.contains(&true) })
+            }
+            "Fn::Equals" | "Fn::Contains" | "Fn::EachMemberEquals" | "Fn::EachMemberIn" => {
+                let [left, right] = arguments(name, argument)?;
+                let (left, right) = (self.known(left)?, self.known(right)?);
+                let count = |value: &Value| value.as_array().map_or(1, Vec::len);
+                self.spend(count(&left).saturating_mul(count(&right)))?;
+                let has = |list: &Value, item: &Value| {
+                    list.as_array().into_iter().flatten().any(|it| is_equal(it, item))
+                };
+                let mut members = left.as_array().into_iter().flatten();
+                Ok(match name {
+                    "Fn::Equals" => is_equal(&left, &right),
+                    "Fn::Contains" => has(&left, &right),
+                    "Fn::EachMemberEquals" => members.all(|member| is_equal(member, &right)),
+                    _ => members.all(|member| has(&right, member)),
+                })
+            }
+            _ => Err(format!("The function {name} is not supported in a condition.")),
+        }
+    }
+
+    /// A value that must not depend on a resource.
+    pub(super) fn known(&mut self, value: &Value) -> Result<Value, String> {
+        match self.value(value)? {
+            value if is_unknown(&value) => Err("Only parameters and mappings can be used here.".to_owned()),
+            value => Ok(value),
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Nested stacks. They are created through the API like any other resource.
+//!
+//! An updated nested stack postpones its cleanup until its parent's outcome is known, and rolls back with it.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use serde_json::{Value, json};
+
+use crate::api::{Api, Failure};
+use crate::resource::{Context, Declared, Physical, Progress, Properties, Type};
+use crate::template::text;
+
+/// The resource type.
+pub const TYPE: &str = "AWS::CloudFormation::Stack";
+const SERVICE: &str = "cloudformation";
+const PROPERTIES: [&str; 5] = ["TemplateURL", "Parameters", "Tags", "TimeoutInMinutes", "NotificationARNs"];
+/// The longest name of a stack, less the token.
+const PREFIX_BYTES: usize = 115;
+
+pub(crate) struct Nested;
+
+/// The members that `CreateStack` and `UpdateStack` share. The engine has checked the capabilities of the root stack.
+fn request(context: Context<'_>, name: &str, properties: &Properties) -> Value {
+    let parameters =
+        properties.get("Parameters").and_then(Value::as_object).into_iter().flatten().map(|(key, value)| {
+            let joined =
+                value.as_array().map(|items| items.iter().filter_map(text).collect::<Vec<_>>().join(","));
+            json!({"ParameterKey": key, "ParameterValue": joined.or_else(|| text(value))})
+        });
+    let own = properties.get("Tags").and_then(Value::as_array).into_iter().flatten();
+    let mut tags = context.tags.clone();
+    tags.extend(own.filter_map(|tag| text(&tag["Key"]).zip(text(&tag["Value"]))));
+    json!({
+        "StackName": name,
+        "TemplateURL": properties.get("TemplateURL"),
+        "Parameters": parameters.collect::<Vec<_>>(),
+        "Tags": tags.iter().map(|(key, value)| json!({"Key": key, "Value": value})).collect::<Vec<_>>(),
+        "NotificationARNs": properties.get("NotificationARNs"),
+    })
+}
+
+/// The stack with this ARN. `None` once it has been deleted.
+async fn describe(api: &dyn Api, id: &str) -> Result<Option<Value>, Failure> {
+    match api.call(SERVICE, "DescribeStacks", json!({"StackName": id})).await {
+        Ok(mut response) => {
+            Ok(Some(response["Stacks"][0].take()).filter(|it| it["StackStatus"] != "DELETE_COMPLETE"))
+        }
+        Err(failure) if failure.message.ends_with("does not exist") => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn status(api: &dyn Api, id: &str) -> Result<(String, Value), Failure> {
+    let stack = describe(api, id)
+        .await?
+        .ok_or_else(|| Failure::new(format!("The nested stack {id} was deleted.")))?;
+    Ok((text(&stack["StackStatus"]).unwrap_or_default(), stack))
+}
+
+fn failed(stack: &Value) -> Failure {
+    let field = |name: &str| text(&stack[name]).unwrap_or_default();
+    Failure::new(format!(
+        "The nested stack {} is in {}: {}",
+        field("StackName"),
+        field("StackStatus"),
+        field("StackStatusReason")
+    ))
+}
+
+fn waiting() -> Progress {
+    Progress::Waiting("Waiting for the nested stack.".to_owned())
+}
+
+#[async_trait]
+impl Type for Nested {
+    fn check(&self, _: &dyn Api, resource: &Declared) -> Vec<String> {
+        let unknown = resource.properties.keys().filter(|name| !PROPERTIES.contains(&name.as_str()));
+        let missing =
+            (!resource.properties.contains_key("TemplateURL")).then(|| "TemplateURL is required.".to_owned());
+        unknown.map(|name| format!("{name} is not a supported property.")).chain(missing).collect()
+    }
+
+    fn has_attribute(&self, name: &str) -> bool {
+        name.starts_with("Outputs.")
+    }
+
+    fn is_replaced_by(&self, _: &str, _: Option<&Value>, _: Option<&Value>) -> bool {
+        false
+    }
+
+    fn name_property(&self) -> Option<&str> {
+        None
+    }
+
+    fn note(&self, _: &Properties) -> Option<String> {
+        None
+    }
+
+    async fn create(&self, context: Context<'_>, properties: &Properties) -> Result<Physical, Failure> {
+        let mut prefix = format!("{}-{}", context.stack_name, context.logical_id);
+        prefix.truncate(PREFIX_BYTES);
+        let mut request = request(context, &format!("{prefix}-{}", context.token), properties);
+        request["ParentId"] = context.stack_id.into();
+        request["ClientRequestToken"] = context.token.into();
+        request["TimeoutInMinutes"] = json!(properties.get("TimeoutInMinutes"));
+        // The parent's rollback deletes it.
+        request["OnFailure"] = "DO_NOTHING".into();
+        let response = context.api.call(SERVICE, "CreateStack", request).await?;
+        Ok(Physical { id: text(&response["StackId"]).unwrap_or_default(), attributes: BTreeMap::new() })
+    }
+
+    async fn configure(
+        &self,
+        context: Context<'_>,
+        physical: &mut Physical,
+        old: Option<&Properties>,
+        new: &Properties,
+    ) -> Result<Progress, Failure> {
+        let (status, _) = status(context.api, &physical.id).await?;
+        let operation = match status.as_str() {
+            _ if old.is_none() => return Ok(Progress::Done),
+            "UPDATE_ROLLBACK_FAILED" if context.is_rollback && !context.is_repeated => {
+                "ContinueUpdateRollback"
+            }
+            // It follows its parent's rollback by itself.
+            status
+                if context.is_rollback
+                    && (status.starts_with("UPDATE_ROLLBACK") || status.ends_with("PROGRESS")) =>
+            {
+                return Ok(Progress::Done);
+            }
+            _ => "UpdateStack",
+        };
+        let is_update = operation == "UpdateStack";
+        let mut request =
+            if is_update { request(context, &physical.id, new) } else { json!({"StackName": physical.id}) };
+        request["ClientRequestToken"] = context.step_id.into();
+        physical.attributes.insert("_updated".to_owned(), true.into());
+        match context.api.call(SERVICE, operation, request).await {
+            Err(failure) if failure.message == "No updates are to be performed." => {
+                physical.attributes.remove("_updated");
+                Ok(Progress::Done)
+            }
+            Err(failure) if failure.message.contains("_IN_PROGRESS state") => Ok(waiting()),
+            result => result.map(|_| Progress::Done),
+        }
+    }
+
+    async fn poll(
+        &self,
+        context: Context<'_>,
+        physical: &mut Physical,
+        _: &Properties,
+    ) -> Result<Progress, Failure> {
+        let (status, stack) = status(context.api, &physical.id).await?;
+        let may_be_rolled_back = context.is_rollback || !physical.attributes.contains_key("_updated");
+        match status.as_str() {
+            "CREATE_COMPLETE" | "UPDATE_COMPLETE" => {}
+            "UPDATE_COMPLETE_CLEANUP_IN_PROGRESS" if !context.is_rollback => {}
+            "UPDATE_ROLLBACK_COMPLETE" | "UPDATE_ROLLBACK_COMPLETE_CLEANUP_IN_PROGRESS"
+                if may_be_rolled_back => {}
+            "UPDATE_ROLLBACK_COMPLETE_CLEANUP_IN_PROGRESS" => return Err(failed(&stack)),
+            status if status.ends_with("_IN_PROGRESS") => return Ok(waiting()),
+            _ => return Err(failed(&stack)),
+        }
+        let outputs = stack["Outputs"].as_array().into_iter().flatten();
+        let named = outputs.filter_map(|it| {
+            Some((format!("Outputs.{}", it["OutputKey"].as_str()?), it["OutputValue"].clone()))
+        });
+        physical.attributes = named.collect();
+        Ok(Progress::Done)
+    }
+
+    async fn delete(
+        &self,
+        context: Context<'_>,
+        physical: &Physical,
+        _: &Properties,
+    ) -> Result<Progress, Failure> {
+        let Some(stack) = describe(context.api, &physical.id).await? else { return Ok(Progress::Done) };
+        let request = json!({"StackName": physical.id, "ClientRequestToken": context.step_id});
+        match context.api.call(SERVICE, "DeleteStack", request).await {
+            Err(failure) if failure.message.contains("_IN_PROGRESS") => return Ok(waiting()),
+            result => result?,
+        };
+        // With the same token the call starts no second attempt, so a failure that is still there is this step's.
+        match describe(context.api, &physical.id).await? {
+            Some(after)
+                if after["StackStatus"] == "DELETE_FAILED" && stack["StackStatus"] == "DELETE_FAILED" =>
+            {
+                Err(failed(&after))
+            }
+            Some(_) => Ok(waiting()),
+            None => Ok(Progress::Done),
+        }
+    }
+}
