@@ -33,8 +33,10 @@ test: ## formatting, lints and all tests
 vm: build ## run the systemd and kernel tests in a Debian virtual machine
 	@tests/vm.sh test
 
-compat: build images ## run OpenTofu with the AWS provider against `berth dev`; needs root
+compat: build images ## run OpenTofu and CDK against `berth dev`; needs root
+	@tests/compat/terraform.sh
 	@tests/compat/capacity.sh
+	@tests/compat/cdk.sh
 
 upgrade: build ## rolling upgrades from formats 1 and 2, while a client writes
 	@tests/upgrade.sh 4e39740

@@ -42,6 +42,7 @@ mod metrics;
 mod region;
 pub(crate) mod scope;
 pub(crate) mod trace;
+pub(crate) mod transport;
 pub(crate) mod usage;
 
 use auth::{Authenticator, NotASealingKey};
@@ -97,6 +98,8 @@ pub struct Parts {
     pub addressing: Addressing,
     /// How identity providers are asked.
     pub web: Web,
+    /// How email is sent.
+    pub smtp: crate::mail::Config,
     /// The domain in which load balancers have their names.
     pub traffic_domain: String,
     /// Addresses that new load balancers get.

@@ -11,6 +11,8 @@ use berth_process::net::Web;
 use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::watch;
 
+use crate::api::handlers::Handlers;
+use crate::client::{Client, Job};
 use crate::feed::{Ended, Event, Feed};
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
@@ -30,14 +32,15 @@ const RETRY: Duration = Duration::from_millis(50);
 pub type Current = Arc<watch::Sender<Option<Reconcilers>>>;
 
 /// The background jobs of services.
-pub(crate) type Workers = (volume::Worker, host::Worker, ecr::Worker, autoscaling::Worker);
+pub(crate) type Workers =
+    (volume::Worker, host::Worker, ecr::Worker, autoscaling::Worker, (Handlers, Client));
 
 /// Leads whenever it is this controller's turn, until the consensus ends.
 pub(crate) async fn run(
     consensus: Consensus,
     context: Context,
     begin: impl Fn() + Send + Sync,
-    (web, issuer, (volumes, keys, images, machines)): (Web, Option<Issuer>, Workers),
+    (web, issuer, (volumes, keys, images, machines, (handlers, client))): (Web, Option<Issuer>, Workers),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -70,6 +73,15 @@ pub(crate) async fn run(
         epoch.spawn("key rotation", OnError::Shutdown, keys.clone().run(epoch.clone()));
         epoch.spawn("image garbage collection", OnError::Shutdown, images.clone().collect(epoch.clone()));
         epoch.spawn("machine drivers", OnError::Shutdown, machines.clone().run(epoch.clone()));
+        start_jobs(&Job {
+            handlers: handlers.clone(),
+            client: client.clone(),
+            feed: feed.clone(),
+            proposer: context.proposer.clone(),
+            clock: consensus.clock().clone(),
+            web: web.clone(),
+            epoch: epoch.clone(),
+        });
         epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
         current.send_replace(None);
@@ -80,6 +92,16 @@ pub(crate) async fn run(
         if over {
             return;
         }
+    }
+}
+
+fn start_jobs(job: &Job) {
+    for (name, run) in services::JOBS {
+        let (token, work) = (job.epoch.token().clone(), run(job.clone()));
+        job.epoch.spawn(name, OnError::Shutdown, async move {
+            token.run_until_cancelled(work).await;
+            Ok::<_, std::convert::Infallible>(())
+        });
     }
 }
 

@@ -7,6 +7,7 @@
 pub mod api;
 pub mod backup;
 mod budget;
+mod client;
 mod conduit;
 pub mod config;
 mod console;
@@ -17,6 +18,7 @@ pub mod keyring;
 pub mod leader;
 pub mod limits;
 mod line;
+pub mod mail;
 mod metrics;
 mod prometheus;
 pub mod proposer;

@@ -288,6 +288,9 @@ pub const CUSTOM_METRICS: usize = 60_000;
 pub const METRICS_PER_NAMESPACE: usize = 50_000;
 /// A metric counts against these quotas once more for each this many bytes of its name and dimensions.
 pub const METRIC_KEY_BYTES: usize = 1_024;
+
+/// Data points that metric filters may produce between two publications, a second apart. Further ones are dropped with a warning.
+pub const FILTERED_POINTS: usize = 10_000;
 /// Metrics of one answer to a controller that copies them.
 pub const COPIED_METRICS: usize = 500;
 

@@ -14,7 +14,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::from_fn_with_state;
-use axum::routing::{any, post};
+use axum::routing::{any, get, post};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::Shutdown;
@@ -29,6 +29,7 @@ mod call;
 mod cbor;
 mod channel;
 mod codec;
+mod confirm;
 mod declared;
 pub(crate) mod direct;
 mod event_stream;
@@ -37,14 +38,19 @@ mod fault;
 mod form;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+pub(crate) mod internal;
 pub mod json;
 mod members;
 mod query;
 mod remote_write;
+mod rest;
+mod rest_json;
+mod rest_xml;
 mod s3;
 pub mod schema;
 pub mod sigv4;
 pub mod target;
+mod unoffered;
 
 use channel::Channels;
 use codec::{Codec, Response};
@@ -137,10 +143,13 @@ impl Endpoint {
         let endpoint = Arc::new(self);
         let written = Router::new()
             .route(remote_write::PATH, post(remote_write::write))
+            .route(crate::api::auth::CONFIRMATION_PATH, get(confirm::confirm))
             .with_state(Arc::clone(&endpoint));
         let routes =
             beside(Routes::from(channels.merge(written).fallback(serve).with_state(Arc::clone(&endpoint))));
-        Routes::from(routes.into_axum_router().layer(from_fn_with_state(endpoint, s3::intercept)))
+        let router =
+            routes.into_axum_router().layer(from_fn_with_state(Arc::clone(&endpoint), unoffered::intercept));
+        Routes::from(router.layer(from_fn_with_state(endpoint, s3::intercept)))
     }
 
     /// Where the caller found this endpoint, for what it is to open next.
@@ -171,7 +180,7 @@ impl Endpoint {
         let found = codec.operation(&request, &body);
         let (service, operation) = found.ok_or_else(|| codec.not_served(&request, &body))?;
         let region = self.region(&authorization, service)?;
-        let message = codec.read(operation, &body)?;
+        let message = codec.read(operation, &request, &body)?;
         let caller = (Some(principal), region, id.clone(), self.door(&request.headers));
         let known = |fault| declared::known(service, operation, fault);
         if operation.is_stream {
@@ -194,7 +203,7 @@ impl Endpoint {
         let found = codec.operation(request, &sent.bytes);
         let (service, operation) =
             found.filter(|(_, operation)| is_open_to_all(&operation.path)).ok_or(Refusal::Missing)?;
-        let message = codec.read(operation, &sent.bytes)?;
+        let message = codec.read(operation, request, &sent.bytes)?;
         let caller = (None, Chosen::default(), id.clone(), self.door(&request.headers));
         let answer = call::call(&self.routes, operation, &message, caller, &request.headers).await;
         codec.answer(service, operation, &answer?, id)

@@ -7,6 +7,7 @@ use tonic::service::Routes;
 use self::definition::{AwsService, Definition};
 use crate::api::authorization::Operations;
 use crate::api::{self, Api};
+use crate::client::NamedJob;
 use crate::reconcile::Start;
 
 pub mod acm;
@@ -15,6 +16,7 @@ mod application_autoscaling;
 mod audit;
 pub(crate) mod autoscaling;
 mod capacity;
+mod cloudformation;
 mod cloudtrail;
 pub mod cloudwatch;
 mod codedeploy;
@@ -22,14 +24,20 @@ pub mod definition;
 mod ec2;
 pub mod ecr;
 pub(crate) mod ecs;
+mod elb;
 mod elbv2;
+mod events;
 pub(crate) mod host;
 mod iam;
-mod logs;
+pub(crate) mod jobs;
+pub(crate) mod logs;
+mod route53;
 pub(crate) mod s3;
+mod schedules;
 mod scheduling;
 mod secretsmanager;
 mod servicediscovery;
+mod sns;
 mod ssm;
 mod sts;
 mod task_endpoint;
@@ -47,20 +55,35 @@ pub(crate) static ALL: &[&Definition] = &[
     &acm::definition::SERVICE,
     &audit::definition::SERVICE,
     &capacity::definition::SERVICE,
+    &cloudformation::definition::SERVICE,
     &cloudtrail::definition::SERVICE,
     &codedeploy::definition::SERVICE,
     &ec2::definition::SERVICE,
     &ecr::definition::SERVICE,
+    &events::definition::SERVICE,
+    &elb::definition::SERVICE,
     &host::definition::SERVICE,
     &iam::definition::SERVICE,
+    &jobs::definition::SERVICE,
     &logs::definition::SERVICE,
+    &route53::definition::SERVICE,
     &s3::definition::SERVICE,
+    &schedules::definition::SERVICE,
     &secretsmanager::definition::SERVICE,
     &servicediscovery::definition::SERVICE,
+    &sns::definition::SERVICE,
     &ssm::definition::SERVICE,
     &sts::definition::SERVICE,
     &task_endpoint::definition::SERVICE,
     &volume::definition::SERVICE,
+];
+
+/// The background jobs of the leader that call the API.
+pub(crate) static JOBS: &[NamedJob] = &[
+    ("event router", |job| Box::pin(events::router::run(job))),
+    ("event dispatcher", |job| Box::pin(events::dispatcher::run(job))),
+    ("stacks", |job| Box::pin(cloudformation::run(job))),
+    ("private CA", |job| Box::pin(acm::private_ca::run(job))),
 ];
 
 /// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.

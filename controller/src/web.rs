@@ -45,7 +45,9 @@ pub(crate) async fn ask(web: &Web, url: &str, body: Option<String>) -> Result<(S
 
 /// Sends a request to the server that it names, and gives the answer.
 pub(crate) async fn exchange(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-    tokio::time::timeout(WEB_TIMEOUT, send(web, request, Body::Read)).await.map_err(|_elapsed| Error::Timeout)?
+    tokio::time::timeout(WEB_TIMEOUT, send(web, request, Body::Read))
+        .await
+        .map_err(|_elapsed| Error::Timeout)?
 }
 
 /// As [`exchange`], without a timeout.

@@ -16,6 +16,7 @@ use berth_proto::ecs::v1::{
     ServiceDeployment,
 };
 
+use berth_proto::events::v1::ListRulesRequest;
 use berth_proto::secretsmanager::v1::ListSecretsRequest;
 use berth_proto::ssm::v1::DescribeParametersRequest;
 
@@ -67,6 +68,7 @@ paged! {
     ListNamespacesRequest.namespaces: berth_proto::discovery::v1::NamespaceSummary;
     DescribeRepositoriesRequest.repositories: berth_proto::ecr::v1::Repository;
     DescribeImagesRequest.image_details: berth_proto::ecr::v1::ImageDetail;
+    ListRulesRequest.rules: berth_proto::events::v1::Rule;
     ListSecretsRequest.secret_list: berth_proto::secretsmanager::v1::SecretListEntry;
 }
 

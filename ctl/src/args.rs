@@ -122,8 +122,12 @@ pub(crate) enum Command {
     Run(cmd::run::Run),
     /// Deploy a web service from a Dockerfile or an image, and print its URL
     Up(cmd::up::Up),
-    /// Apply a Compose file or manifest
+    /// Apply a Compose file, a Copilot workspace or a manifest
     Apply(cmd::apply::Apply),
+    /// Print the environment for Terraform, the CDK and other AWS tools
+    Env(cmd::env::Env),
+    /// List which resources of a Terraform plan are supported
+    Check(cmd::check::Check),
     /// List tasks and their hosts
     Ps(cmd::ps::Ps),
     /// Show live CPU and memory usage
@@ -154,6 +158,15 @@ pub(crate) enum Command {
     /// Manage services and deployments
     #[command(subcommand, visible_alias = "svc", alias = "services")]
     Service(cmd::service::Service),
+    /// Show event rules and their deliveries
+    #[command(subcommand, alias = "rules")]
+    Rule(cmd::rule::Rule),
+    /// Manage scheduled tasks
+    #[command(subcommand, alias = "schedules")]
+    Schedule(cmd::schedule::Schedule),
+    /// Inspect CloudFormation stacks
+    #[command(subcommand, alias = "stacks")]
+    Stack(cmd::stack::Stack),
     /// Manage load balancers
     #[command(subcommand, visible_alias = "lb", alias = "load-balancers")]
     LoadBalancer(cmd::load_balancer::LoadBalancer),
@@ -166,6 +179,9 @@ pub(crate) enum Command {
     /// Manage alarms
     #[command(subcommand, alias = "alarms")]
     Alarm(cmd::alarm::Alarm),
+    /// Send failed deployments, crash loops and lost hosts to a chat
+    #[command(subcommand)]
+    Notify(cmd::notify::Notify),
     /// Manage container instances (hosts)
     #[command(subcommand, alias = "instances", alias = "container-instance")]
     Instance(cmd::instance::Instance),
@@ -260,6 +276,9 @@ mod tests {
         let lines = [
             "berth dev --controllers 3 --agents 3 --zones a,b,c --detach",
             "berth dev down",
+            "berth env --shell fish --url https://a",
+            "berth check plan.json -o json",
+            "berth apply --env test --prune",
             "berth up web --min 2 --max 4",
             "berth up web . -f docker/Dockerfile --build-arg A=b --platform linux/arm64 -- serve",
             "berth up web -- serve",
@@ -297,6 +316,10 @@ mod tests {
             "berth alarms ls --state ALARM",
             "berth alarm mute busy --for 2h",
             "berth alarm rm busy",
+            "berth stack events shop --follow",
+            "berth rule describe failed-jobs --bus shop",
+            "berth schedule create cleanup -t web --every 15m --run-timeout 10m -- ./cleanup",
+            "berth notify add https://chat.example.com/hooks/abc",
             "berth key create --description pipeline",
             "berth exec -it 3f2a91c0b7e4 -- sh -c 'exit 3'",
             "berth exec -i 3f2a91c0b7e4 -c app -- cat",

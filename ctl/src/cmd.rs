@@ -10,6 +10,7 @@ pub(crate) mod attribute;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod capacity;
+pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod console;
@@ -17,6 +18,7 @@ pub(crate) mod controller;
 pub(crate) mod cp;
 pub(crate) mod dev;
 pub(crate) mod driver;
+pub(crate) mod env;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
@@ -32,16 +34,20 @@ pub(crate) mod load_balancer;
 pub(crate) mod logs;
 pub(crate) mod metric;
 pub(crate) mod name;
+pub(crate) mod notify;
 pub(crate) mod parameter;
 pub(crate) mod port_forward;
 pub(crate) mod profile;
 pub(crate) mod ps;
 pub(crate) mod reconciler;
 pub(crate) mod rotate;
+pub(crate) mod rule;
 pub(crate) mod run;
+pub(crate) mod schedule;
 pub(crate) mod secret;
 pub(crate) mod security_group;
 pub(crate) mod service;
+pub(crate) mod stack;
 pub(crate) mod task;
 pub(crate) mod task_definition;
 pub(crate) mod token;
@@ -59,6 +65,8 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Console(console) => Box::pin(console.run(context)).await,
         Command::Run(run) => Box::pin(run.run(context)).await,
         Command::Apply(apply) => Box::pin(apply.run(context)).await,
+        Command::Env(env) => Box::pin(env.run(context)).await,
+        Command::Check(check) => check.run(context),
         Command::Ps(ps) => Box::pin(ps.run(context)).await,
         Command::Top(top) => Box::pin(top.run(context)).await,
         Command::Exec(exec) => Box::pin(exec.run(context)).await,
@@ -92,6 +100,10 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result<Exit, Fai
         Command::Name(name) => Box::pin(name.run(context)).await,
         Command::Metric(metric) => Box::pin(metric.run(context)).await,
         Command::Alarm(alarm) => Box::pin(alarm.run(context)).await,
+        Command::Notify(notify) => Box::pin(notify.run(context)).await,
+        Command::Rule(rule) => Box::pin(rule.run(context)).await,
+        Command::Schedule(schedule) => Box::pin(schedule.run(context)).await,
+        Command::Stack(stack) => Box::pin(stack.run(context)).await,
         Command::SecurityGroup(group) => Box::pin(group.run(context)).await,
         Command::Reconciler(reconciler) => Box::pin(reconciler.run(context)).await,
         Command::Profile(profile) => profile.run(context),

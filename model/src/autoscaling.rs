@@ -31,6 +31,9 @@ pub use refresh::Refresh;
 /// The feature level of groups, launch templates, capacity provider strategies and managed daemons.
 pub const LEVEL: u32 = 15;
 
+/// The attribute with the name of a host's group.
+pub(crate) const GROUP_ATTRIBUTE: &str = "berth.autoscaling-group";
+
 /// See the module. Maps are keyed by group name unless they say otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

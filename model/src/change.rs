@@ -37,6 +37,8 @@ pub enum Change {
     AccessKey(String),
     /// A security group changed.
     SecurityGroup(String),
+    /// A VPC, one of its resources or the letter of a zone changed.
+    Vpc,
     /// An alarm was made or changed.
     Alarm(String),
     /// The history that `berth events` shows has new entries.
@@ -45,4 +47,6 @@ pub enum Change {
     Repository(String),
     /// An Auto Scaling group or one of its machines changed. The name is empty for a machine driver.
     Group(String),
+    /// A schedule, a scheduled rule or one of their runs changed.
+    Job(crate::schedules::JobKey),
 }

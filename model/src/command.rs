@@ -170,6 +170,8 @@ pub enum Command {
     DeleteSecurityGroup(String),
     /// Makes a log group, or replaces it by its next generation.
     PutLogGroup(Box<LogGroup>),
+    /// Puts or deletes a resource policy of CloudWatch Logs.
+    SetLogPolicy(Box<crate::logs::SetPolicy>),
     /// Takes out the log group of this name, if it is still the one with this id.
     DeleteLogGroup {
         /// Its name.
@@ -233,6 +235,18 @@ pub enum Command {
     LaunchTemplate(Box<crate::ec2::launch_template::Command>),
     /// Changes managed daemons.
     Daemon(Box<crate::ecs::daemon::Command>),
+    /// Changes hosted zones.
+    Route53(Box<crate::route53::Command>),
+    /// Changes a CloudFormation stack.
+    Stack(Box<crate::cloudformation::Command>),
+    /// Changes VPCs and their resources.
+    Vpc(Box<crate::ec2::vpc::Command>),
+    /// Changes EventBridge and the outbox.
+    Events(Box<crate::events::Command>),
+    /// Changes schedules and the runs of jobs.
+    Schedules(Box<crate::schedules::Command>),
+    /// Changes SNS topics, or sends a message.
+    Sns(Box<crate::sns::Command>),
 }
 
 /// A command for a region.
@@ -281,6 +295,7 @@ impl Command {
                 | Self::DeleteAccessKey(_)
                 | Self::NoteKeyUse(_)
                 | Self::Iam(_)
+                | Self::Route53(_)
                 | Self::RaiseLevel(_)
                 | Self::Access(_)
                 | Self::InRegion(_)

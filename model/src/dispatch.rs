@@ -35,7 +35,11 @@ impl State {
     pub(crate) fn apply_here(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
         self.revision = revision;
         let mut context = Context { state: self, revision, now, changes: Vec::new(), noted: false };
+        let before = crate::events::apply::ecs::Before::of(context.state);
         let reply = context.dispatch(command);
+        if let Some(before) = before.filter(|_| reply.is_ok()) {
+            before.emit(&mut context);
+        }
         if context.noted {
             context.changes.push(Change::History);
         }
@@ -119,8 +123,14 @@ impl Context<'_> {
             Command::Autoscaling(command) => application_autoscaling::apply::apply(self, command),
             Command::Ecr(command) => crate::ecr::apply::apply(self, command),
             Command::S3(command) => crate::s3::apply::apply(self, command),
+            Command::Events(command) => crate::events::apply::apply(self, command),
+            Command::Schedules(command) => crate::schedules::apply::apply(self, command),
+            Command::Sns(command) => crate::sns::apply::apply(self, command),
+            Command::Route53(command) => crate::route53::apply::apply(self, command),
             Command::Asg(command) => crate::autoscaling::apply::apply(self, command),
+            Command::Stack(command) => crate::cloudformation::apply::apply(self, command),
             Command::LaunchTemplate(command) => ec2::apply::launch_template::apply(self, command),
+            Command::Vpc(command) => ec2::apply::vpc::apply(self, command),
             Command::Daemon(command) => crate::ecs::apply::daemon::apply(self, command),
             Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
             Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
@@ -130,6 +140,7 @@ impl Context<'_> {
             Command::PutSecurityGroup(group) => ec2::apply::put(self, group),
             Command::DeleteSecurityGroup(id) => ec2::apply::delete(self, id),
             Command::PutLogGroup(group) => logs::apply::put(self, group),
+            Command::SetLogPolicy(change) => logs::apply::set_policy(self, change),
             Command::DeleteLogGroup { name, id } => logs::apply::delete(self, name, *id),
         }
     }

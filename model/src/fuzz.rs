@@ -43,13 +43,23 @@ pub fn text(text: &str) -> usize {
     let placement = Placement::parse(text).inspect(|placement| assert_eq!(*placement, placement.clone()));
     // Nearly every text is a filter pattern, so it does not count as read.
     if let Ok(pattern) = Pattern::parse(text) {
-        pattern.matches(text);
+        assert_eq!(pattern.extract(text).is_some(), pattern.matches(text));
+        let selector = text.rfind('$').and_then(|at| pattern.selector(text[at..].split(' ').next()?));
+        drop(
+            selector
+                .zip(pattern.extract(r#"{"a": [{"b": 1}]}"#))
+                .map(|(selector, fields)| fields.get(&selector)),
+        );
         pattern.matches(r#"{"a": [{"b": 1}, "two words"]}"#);
     }
     crate::ecr::name::split_image(text);
+    for (kind, _) in crate::route53::record::TYPES {
+        assert!(crate::route53::record::data(kind, text).is_none_or(|data| !data.is_empty()), "{text:?}");
+    }
     let read = [
         crate::ecr::manifest::Manifest::parse(text.as_bytes(), None).is_ok(),
         crate::ecr::lifecycle::Policy::parse(text).is_ok(),
+        event_pattern(text),
         schedule.is_ok(),
         rule.is_ok(),
         search.is_ok(),
@@ -59,6 +69,25 @@ pub fn text(text: &str) -> usize {
         is_app_spec(text),
     ];
     read.into_iter().filter(|is| *is).count()
+}
+
+/// Any text as an event pattern, an input template and a JSON path. A second line is the event, and otherwise the text is.
+/// The index agrees with the pattern. Returns whether it is a pattern.
+pub fn event_pattern(text: &str) -> bool {
+    use crate::events::input::{Input, Predefined};
+    use crate::events::pattern::{Fields, Index, Pattern};
+    let (text, event) = text.split_once('\n').unwrap_or((text, text));
+    let paths = [("a".to_owned(), "$.*[*]".to_owned())].into();
+    for input in [Input::Path(text.to_owned()), Input::Template { paths, template: text.to_owned() }] {
+        drop((input.check(), input.render(event, Predefined::default())));
+    }
+    let Ok(pattern) = Pattern::parse(text) else { return false };
+    let event = serde_json::from_str(event).unwrap_or_default();
+    let (fields, _kinds) = (Fields::of(&event), pattern.kinds());
+    let is_match = pattern.matches(&fields) == Some(true);
+    let found = Index::new(vec![(String::new(), pattern)]).find(&fields);
+    assert_eq!(found.matched.len(), usize::from(is_match), "{text:?}");
+    true
 }
 
 /// Any bytes as user data: the settings in it are read or rejected, and have no part that only running it would produce.
@@ -82,7 +111,8 @@ mod tests {
     use crate::command::{Command, Envelope};
     use crate::fixture::{Dice, START, cluster};
 
-    const TEXTS: [&str; 12] = [
+    const TEXTS: [&str; 13] = [
+        "{\"a.b\":[{\"wildcard\":\"x*y\"},{\"numeric\":[\">\",1]}],\"$or\":[{\"c\":[null]},{\"d\":[{\"anything-but\":\"<a>\"}]}]}\n{\"a\":[{\"b\":\"xzy\"}],\"d\":1}",
         "cron(50-10/5 22-3 ? NOV-FEB L *)",
         "not (attribute:rack =~ a.* or task:group in [a, 'b']) and runningTasksCount < 3",
         "e1 * 2;SORT(SLICE([m1, e2], 0, 2), AVG, DESC);FILL(RATE(m2), LINEAR)",

@@ -158,10 +158,18 @@ pub enum SealedIn {
     Parameter(String),
     /// By id.
     Certificate(String),
+    /// The key of the private CA.
+    PrivateCa,
     /// The data key of an S3 object, by bucket and key.
     Object(String, String),
     /// The data key of a multipart upload, by bucket and id.
     Upload(String, String),
+    /// A connection of EventBridge, by name.
+    Connection(String),
+    /// An SNS subscription, by ARN.
+    Subscription(String),
+    /// The data key of a stack, by name.
+    Stack(String),
 }
 
 /// The same value under another sealing key.

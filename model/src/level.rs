@@ -16,7 +16,7 @@ use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 15;
+pub const KNOWN: u32 = 16;
 
 // === impl State ===
 
@@ -112,11 +112,21 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::EndAgent(_) => 1,
+            Self::Route53(_) => crate::route53::LEVEL,
+            Self::Acm(command) if command.is_new() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,
             Self::SetInstanceHealth(..) => 12,
             Self::Volume(_) => 12,
             Self::Host(_) => 13,
+            Self::Stack(_) => crate::cloudformation::LEVEL,
+            Self::Vpc(_) => crate::ec2::vpc::LEVEL,
+            Self::PutSecurityGroup(group) if group.needs_vpcs() => crate::ec2::vpc::LEVEL,
+            Self::RegisterTaskDefinition(new) if new.definition.empty_fields.is_some() => 16,
+            Self::LaunchTemplate(command) if command.is_configuration() => 16,
             Self::Ecr(_) | Self::S3(_) => 14,
+            Self::Events(_) => crate::events::LEVEL,
+            Self::Schedules(_) => crate::schedules::LEVEL,
+            Self::Sns(_) => crate::sns::LEVEL,
             Self::Asg(_) | Self::LaunchTemplate(_) | Self::Daemon(_) => crate::autoscaling::LEVEL,
             _ if self.uses_providers() => crate::autoscaling::LEVEL,
             Self::RegisterTaskDefinition(definition) if !definition.facts.volumes.is_empty() => 12,
@@ -129,6 +139,8 @@ impl Command {
             Self::UpdateService(update) if update.spec.as_ref().is_some_and(|spec| is_stateful(spec)) => 12,
             Self::Iam(_) | Self::SetSecretPolicy(_) => 13,
             Self::PutAccessKey(key) if key.is_limited() => 13,
+            Self::PutIdentityProvider(provider) if provider.generation > 0 => 16,
+            Self::PutParameter(put) if !put.version.allowed_pattern.is_empty() => 16,
             Self::PutRole(role) if role.boundary.is_some() => 13,
             Self::PutRole(_)
             | Self::DeleteRole(_)
@@ -197,7 +209,9 @@ impl Command {
             Self::Acm(acm::Command::Put(certificate)) if certificate.generation != 0 => 5,
             Self::Acm(_) => 4,
             Self::Elb(command) => command.level(),
-            Self::CodeDeploy(_) => 9,
+            Self::CodeDeploy(command) => command.level(),
+            Self::SetLogPolicy(_) => 16,
+            Self::PutLogGroup(group) if !group.metric_filters.is_empty() => 16,
             Self::Gateway(_) => 10,
             Self::TagResource(tagging) if matches!(tagging.resource, Taggable::Gateway(_)) => 10,
             Self::Discovery(_) => 7,

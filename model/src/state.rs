@@ -39,6 +39,7 @@ mod listing;
 mod region;
 mod restore;
 pub mod snapshot;
+mod tasks;
 
 pub use history::{Ended, HistoryEntry};
 pub(crate) use index::Index;
@@ -90,6 +91,9 @@ pub struct State {
     /// By name.
     #[serde(default)]
     pub(crate) log_groups: OrdMap<String, Arc<LogGroup>>,
+    /// Resource policies of CloudWatch Logs.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) log_policies: crate::logs::Policies,
     /// By name. The deployment's, as are those who vouch for them.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) roles: OrdMap<String, Arc<Role>>,
@@ -135,15 +139,36 @@ pub struct State {
     /// Buckets and objects. The deployment's.
     #[serde(default, skip_serializing_if = "crate::s3::Tables::is_empty")]
     pub(crate) s3: crate::s3::Tables,
+    /// Hosted zones. The deployment's.
+    #[serde(default, skip_serializing_if = "crate::route53::Tables::is_empty")]
+    pub(crate) route53: crate::route53::Tables,
+    /// The private CA of certificates. The deployment's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) private_ca: Option<crate::acm::PrivateCa>,
     /// Auto Scaling groups and their machines.
     #[serde(default, skip_serializing_if = "crate::autoscaling::Tables::is_empty")]
     pub(crate) asg: crate::autoscaling::Tables,
     /// Launch templates.
     #[serde(default, skip_serializing_if = "crate::ec2::launch_template::Tables::is_empty")]
     pub(crate) launch_templates: crate::ec2::launch_template::Tables,
+    /// VPCs and their resources.
+    #[serde(default, skip_serializing_if = "crate::ec2::vpc::Tables::is_empty")]
+    pub(crate) vpcs: crate::ec2::vpc::Tables,
     /// Managed daemons.
     #[serde(default, skip_serializing_if = "crate::ecs::daemon::Tables::is_empty")]
     pub(crate) daemons: crate::ecs::daemon::Tables,
+    /// CloudFormation stacks.
+    #[serde(default, skip_serializing_if = "crate::cloudformation::Tables::is_empty")]
+    pub(crate) stacks: crate::cloudformation::Tables,
+    /// EventBridge and the outbox.
+    #[serde(default, skip_serializing_if = "crate::events::Tables::is_empty")]
+    pub(crate) events: crate::events::Tables,
+    /// Schedules, and the runs of jobs.
+    #[serde(default, skip_serializing_if = "crate::schedules::Tables::is_empty")]
+    pub(crate) schedules: crate::schedules::Tables,
+    /// SNS topics.
+    #[serde(default, skip_serializing_if = "crate::sns::Tables::is_empty")]
+    pub(crate) sns: crate::sns::Tables,
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,
@@ -322,80 +347,6 @@ impl State {
             walk.then(|| self.instances.values().filter(move |instance| instance.cluster == *cluster));
         let looked_up = ids.filter(|_| !walk).into_iter().flatten().filter_map(|id| self.instances.get(id));
         walked.into_iter().flatten().chain(looked_up)
-    }
-
-    /// A task.
-    pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
-        self.tasks.get(&id)
-    }
-
-    /// Every task, by id.
-    pub fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks.values()
-    }
-
-    /// How many tasks there are, stopped ones included.
-    pub fn task_count(&self) -> usize {
-        self.tasks.len()
-    }
-
-    /// The tasks of a service, stopped ones included, by id.
-    pub fn tasks_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Arc<Task>> {
-        let ids = self.index.tasks_by_service.get(service);
-        ids.into_iter().flatten().filter_map(|id| self.tasks.get(id))
-    }
-
-    /// The tasks on an instance, stopped ones included, by id.
-    pub fn tasks_on(&self, instance: InstanceId) -> impl Iterator<Item = &Arc<Task>> {
-        let ids = self.index.tasks_by_instance.get(&instance);
-        ids.into_iter().flatten().filter_map(|id| self.tasks.get(id))
-    }
-
-    /// The tasks of a cluster that no service wants, stopped ones included, by id.
-    pub fn standalone_tasks(&self, cluster: &ClusterName) -> impl Iterator<Item = &Arc<Task>> {
-        let ids = self.index.standalone_by_cluster.get(cluster);
-        ids.into_iter().flatten().filter_map(|id| self.tasks.get(id))
-    }
-
-    /// The tasks of a group that no service wants, stopped ones included, by id.
-    pub fn tasks_in_group(&self, cluster: &ClusterName, group: &str) -> impl Iterator<Item = &Arc<Task>> {
-        let ids = self.index.standalone_by_group.get(&(cluster.clone(), Arc::from(group)));
-        ids.into_iter().flatten().filter_map(|id| self.tasks.get(id))
-    }
-
-    /// The tasks of a cluster that wait for a place, by id.
-    pub fn queued_in(&self, cluster: &ClusterName) -> impl Iterator<Item = &Arc<Task>> {
-        let ids = self.index.queued_by_cluster.get(cluster);
-        ids.into_iter().flatten().filter_map(|id| self.tasks.get(id))
-    }
-
-    /// The clusters in which tasks wait for a place.
-    pub fn queues(&self) -> impl Iterator<Item = &ClusterName> {
-        self.index.queued_by_cluster.keys()
-    }
-
-    /// The tasks of a cluster that were started in the place of others, stopped ones included, by id.
-    pub fn moved_in(&self, cluster: &ClusterName) -> impl Iterator<Item = &TaskId> {
-        self.index.moved_by_cluster.get(cluster).into_iter().flatten()
-    }
-
-    /// All tasks of a cluster, stopped ones included, by id.
-    pub fn tasks_in<'a>(&'a self, cluster: &'a ClusterName) -> impl Iterator<Item = &'a Arc<Task>> {
-        self.tasks_after(TaskSet::Cluster(cluster), None)
-    }
-
-    /// Whether the instance of a task answers, or is only silent for a short while.
-    pub fn is_reachable(&self, task: &Task) -> bool {
-        self.instance(task.instance).is_some_and(|instance| instance.connected)
-    }
-
-    /// Whether a deployment waits for this task to stop. It does not wait for a lost instance or a hung runtime.
-    pub fn awaits_stop(&self, task: &Task) -> bool {
-        let is_stopping = task.desired == crate::ecs::task::DesiredStatus::Stopped;
-        task.is_queued()
-            || self.instance(task.instance).is_some_and(|instance| {
-                instance.connected && !(is_stopping && instance.health.checks.is_runtime_impaired)
-            })
     }
 
     /// Things that are over, and since when.

@@ -54,6 +54,16 @@ pub mod elb {
     version!(v2, "berth.elb.v2");
 }
 
+/// Classic Load Balancers: version 2012-06-01 of the Elastic Load Balancing API.
+pub mod classic {
+    version!(v1, "berth.classic.v1");
+}
+
+/// The part of the CloudFormation API that is served.
+pub mod cloudformation {
+    version!(v1, "berth.cloudformation.v1");
+}
+
 /// The part of the CodeDeploy API that is about services of ECS.
 pub mod codedeploy {
     version!(v1, "berth.codedeploy.v1");
@@ -62,6 +72,11 @@ pub mod codedeploy {
 /// The part of the Certificate Manager API that is served.
 pub mod acm {
     version!(v1, "berth.acm.v1");
+}
+
+/// The part of the Route 53 API that is served.
+pub mod route53 {
+    version!(v1, "berth.route53.v1");
 }
 
 /// The part of the Cloud Map API that names services.
@@ -157,6 +172,26 @@ pub mod asg {
 /// Groups, machines and drivers, as Berth shows them.
 pub mod capacity {
     version!(v1, "berth.capacity.v1");
+}
+
+/// The part of the EventBridge API that is served.
+pub mod events {
+    version!(v1, "berth.events.v1");
+}
+
+/// The EventBridge Scheduler API.
+pub mod schedules {
+    version!(v1, "berth.schedules.v1");
+}
+
+/// Schedules and scheduled rules, with their runs.
+pub mod jobs {
+    version!(v1, "berth.jobs.v1");
+}
+
+/// The part of the SNS API that is served.
+pub mod sns {
+    version!(v1, "berth.sns.v1");
 }
 
 /// Persistent volumes.

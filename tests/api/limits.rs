@@ -15,8 +15,20 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use crate::clients::Clients;
 
 /// Packages of the schema that do not follow an AWS model. S3's requests are translated by `protocol::s3`.
-const OWN: [&str; 11] =
-    ["admin", "agent", "audit", "blob", "capacity", "host", "peer", "s3", "scheduler", "traffic", "volume"];
+const OWN: [&str; 12] = [
+    "admin",
+    "agent",
+    "audit",
+    "blob",
+    "capacity",
+    "host",
+    "jobs",
+    "peer",
+    "s3",
+    "scheduler",
+    "traffic",
+    "volume",
+];
 
 /// The AWS operations of the schema, as `PACKAGE.OPERATION`, and their requests.
 fn served() -> Vec<(String, MessageDescriptor)> {

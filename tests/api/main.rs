@@ -6,20 +6,28 @@
 //! Tests begin in the order of their names. Those that wait long have early ones, so that nobody waits for them at the end.
 #![forbid(unsafe_code)]
 
+mod a_terraform;
 mod access;
 mod acme;
 mod audit;
 mod autoscaling;
+mod balancers;
 mod clients;
 mod coverage;
 mod errors;
+mod events;
 mod iam;
 mod limits;
 mod manual;
+mod network;
+mod notifications;
 mod regions;
 mod registry;
 mod s3;
+mod schedules;
 mod sdk;
+mod stack_types;
+mod stacks;
 
 use std::time::Duration;
 
@@ -114,6 +122,14 @@ async fn a_task_runs_in_the_subnet_and_the_group_that_ec2_describes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_vpc_and_its_resources_are_created_changed_and_deleted() {
+    let Some(python) = require_aws_clients() else { return };
+    let fleet = Fleet::builder().controllers(1).agents(1).simulated().start().await;
+    Clients::new(&python, &fleet).run("vpcs.py").await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_service_of_fargate_is_led_over_three_hosts_by_the_aws_cli_alone() {
     let Some(python) = require_aws_clients() else { return };
     if !require_hosts() || !require_shell_image() {
@@ -138,7 +154,6 @@ async fn load_balancers_are_made_before_their_service_and_outlive_it() {
     let Some(python) = require_aws_clients() else { return };
     let fleet = Fleet::builder().controllers(1).agents(2).simulated().start().await;
     Clients::new(&python, &fleet).run("balancers.py").await;
-    Clients::new(&python, &fleet).run("terraform.py").await;
     fleet.finish().await;
 }
 

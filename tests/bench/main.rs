@@ -7,6 +7,7 @@
 mod api;
 mod capacity;
 mod deployments;
+mod events;
 mod failover;
 mod footprint;
 mod isolation;
@@ -18,6 +19,7 @@ mod network;
 mod placement;
 mod proxy;
 mod registry;
+mod stacks;
 mod update;
 mod writes;
 
@@ -39,8 +41,15 @@ async fn main() {
     if is_wanted("placement") {
         placement::measure().await;
     }
+    if is_wanted("events") {
+        Box::pin(events::measure()).await;
+    }
+    if is_wanted("stacks") {
+        Box::pin(stacks::measure_sizes()).await;
+        Box::pin(stacks::measure_pattern()).await;
+    }
     if is_wanted("capacity") {
-        capacity::measure().await;
+        Box::pin(capacity::measure()).await;
     }
     if is_wanted("metrics") {
         metrics::measure().await;

@@ -56,7 +56,11 @@ async fn a_workspace_is_deployed_changed_and_pruned() {
     let balancer = SocketAddr::new(fleet.address(Member::Agent(0)).parse().unwrap(), 80);
     let responds = async |path: &str, text: &str| {
         let claim = format!("{path} responds with {text}");
-        until(&claim, SOON, async || { ensure!(read(balancer, path, &mut None)?.contains(text)); Ok(()) }).await;
+        until(&claim, SOON, async || {
+            ensure!(read(balancer, path, &mut None)?.contains(text));
+            Ok(())
+        })
+        .await;
     };
     let root = tempfile::tempdir().unwrap();
     let folder = root.path().join("copilot");

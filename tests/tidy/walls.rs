@@ -7,12 +7,13 @@ use super::files::{SourceFile, root, rust};
 use super::paths::{Named, named};
 
 /// Which crates of the workspace a crate may depend on. A crate that is not here may not exist.
-pub(crate) const WORKSPACE: [(&str, &[&str]); 10] = [
+pub(crate) const WORKSPACE: [(&str, &[&str]); 11] = [
     ("proto", &[]),
     ("model", &["berth-proto"]),
     ("process", &[]),
     ("driver", &["berth-process"]),
-    ("controller", &["berth-driver", "berth-model", "berth-process", "berth-proto"]),
+    ("stack", &[]),
+    ("controller", &["berth-driver", "berth-model", "berth-process", "berth-proto", "berth-stack"]),
     ("agent", &["berth-model", "berth-process", "berth-proto"]),
     ("proxy", &["berth-process", "berth-proto"]),
     ("ctl", &["berth-driver", "berth-process", "berth-proto"]),

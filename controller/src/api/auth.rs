@@ -29,13 +29,14 @@ use crate::limits::UNKNOWN_CREDENTIAL;
 mod access;
 pub(crate) mod grant;
 pub(crate) mod host;
+pub(crate) mod loopback;
 pub(crate) mod oidc;
 mod principal;
 mod seal;
 pub(crate) mod session;
 mod verified;
 
-pub(crate) use access::{check, is_open_to_all, is_under_policies};
+pub(crate) use access::{CONFIRMATION_PATH, check, is_open_to_all, is_under_policies};
 pub use principal::{Origin, Principal, TaskRole};
 pub use seal::{NotASealingKey, SealingKey};
 pub(crate) use session::{Assumed, Claims};

@@ -37,9 +37,10 @@ mod needs;
 mod operations;
 pub(crate) mod pull;
 pub(crate) mod resources;
+pub(crate) mod service_role;
 mod workload;
 
-pub(crate) use evaluate::has_administrator_rights;
+pub(crate) use evaluate::{has_administrator_rights, trusts_service};
 pub(crate) use needs::{Needs, Resource};
 pub(crate) use operations::{Operations, declare};
 pub(crate) use workload::Workload;

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use berth_model::command::Rejection;
-use berth_model::core::error::{ApiError, AsgError, Ec2Error, EcrError, Exception, S3Error};
+use berth_model::core::error::{ApiError, AsgError, EcrError, Exception, S3Error};
 use berth_process::token;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -15,6 +15,12 @@ use tonic_types::{ErrorDetails, StatusExt};
 use super::ProposeError;
 use crate::error::Unavailable;
 use crate::limits::RETRY_DELAY;
+
+mod ec2;
+
+mod route53;
+mod sns;
+mod stack;
 
 /// The `domain` of every reason.
 const DOMAIN: &str = "berth.ecs";
@@ -125,9 +131,13 @@ fn code_of(exception: Exception) -> Code {
     match exception {
         Exception::Asg(AsgError::AlreadyExists) => Code::AlreadyExists,
         Exception::Asg(_) => Code::FailedPrecondition,
+        Exception::Route53(error) => route53::code(error),
+        Exception::Elb(_) | Exception::CodeDeploy(_) => Code::FailedPrecondition,
+        Exception::Stack(error) => stack::code(error),
+        Exception::Sns(error) => sns::code(error),
         Exception::Ecr(error) => code_of_ecr(error),
         Exception::S3(error) => code_of_s3(error),
-        Exception::Ec2(error) => code_of_ec2(error),
+        Exception::Ec2(error) => ec2::code(error),
         Exception::InvalidParameter => Code::InvalidArgument,
         Exception::Client
         | Exception::ClusterContainsContainerInstances
@@ -163,6 +173,8 @@ fn code_of(exception: Exception) -> Code {
         | Exception::InvalidParameterValue
         | Exception::MissingRequiredParameter
         | Exception::InvalidParameterCombination
+        | Exception::InvalidAllowedPattern
+        | Exception::ParameterPatternMismatch
         | Exception::InvalidNextToken
         | Exception::InvalidLookupAttributes
         | Exception::InvalidTimeRange
@@ -170,6 +182,8 @@ fn code_of(exception: Exception) -> Code {
         | Exception::InvalidLookupToken
         | Exception::InvalidEventCategory
         | Exception::InvalidFormat
+        | Exception::InvalidEventPattern
+        | Exception::InvalidDashboard
         | Exception::PlatformUnknown => Code::InvalidArgument,
         Exception::ParameterNotFound
         | Exception::ParameterVersionNotFound
@@ -278,18 +292,6 @@ fn code_of_ecr(error: EcrError) -> Code {
         | EcrError::ImageDigestDoesNotMatch
         | EcrError::InvalidTagParameter => Code::InvalidArgument,
         EcrError::TooManyTags => Code::ResourceExhausted,
-    }
-}
-
-fn code_of_ec2(error: Ec2Error) -> Code {
-    match error {
-        Ec2Error::TemplateIdNotFound
-        | Ec2Error::TemplateNameNotFound
-        | Ec2Error::TemplateVersionNotFound
-        | Ec2Error::InstanceTypeNotFound
-        | Ec2Error::ImageNotFound => Code::NotFound,
-        Ec2Error::TemplateNameExists | Ec2Error::IdempotentParameterMismatch => Code::AlreadyExists,
-        Ec2Error::TemplateNameMalformed | Ec2Error::UserDataMalformed => Code::InvalidArgument,
     }
 }
 
@@ -446,6 +448,7 @@ pub(crate) fn http_status(reason: &str) -> http::StatusCode {
         name if name == Exception::Server.name() => http::StatusCode::INTERNAL_SERVER_ERROR,
         // Cloud Map tells them apart. Source: its API model, `httpStatusCode`.
         name if MISSING.iter().any(|missing| missing.name() == name) => http::StatusCode::NOT_FOUND,
+        name if name == Exception::AlarmNotFound.name() => http::StatusCode::NOT_FOUND,
         name if name == Exception::DiscoveryInUse.name() => http::StatusCode::CONFLICT,
         _ => http::StatusCode::BAD_REQUEST,
     }

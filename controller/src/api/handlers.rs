@@ -1,6 +1,6 @@
 //! What all handlers do: read a linearizable view, validate, propose, and answer from the state that came of it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use berth_model::command::{Command, Outcome, Rejection};
 use berth_model::core::error::ApiError;
@@ -20,6 +20,7 @@ use super::auth::{Authenticator, Principal};
 use super::error::{Error, Unauthenticated};
 use super::exclusive::Exclusive;
 use super::load::Load;
+use super::transport::Transport;
 use super::{Basis, Parts, ProposeError};
 use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
 use crate::region::Chosen;
@@ -47,6 +48,8 @@ pub(crate) struct Shared {
     pub(crate) image_download_requests: Arc<Semaphore>,
     /// The downloads of the pull-through cache.
     pub(crate) fetches: Exclusive,
+    /// For calls to the API itself. Set once the routes exist.
+    pub(crate) transport: OnceLock<Weak<dyn Transport>>,
 }
 
 /// Who calls, and in which region; `None` is the deployment's own.
@@ -99,6 +102,7 @@ impl Handlers {
             image_downloads: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOADS)),
             image_download_requests: Arc::new(Semaphore::new(crate::limits::IMAGE_DOWNLOAD_REQUESTS)),
             fetches: Exclusive::default(),
+            transport: OnceLock::new(),
         }))
     }
 
@@ -303,8 +307,18 @@ fn started_none(outcome: &Outcome, tasks: usize) -> bool {
 
 /// Terraform changes the policies of a role and the tags of an Auto Scaling group in parallel, and one request wins each round.
 fn is_contended(command: &Command) -> bool {
+    // So it does with the listeners and rules of a load balancer, the filters of a log group and the groups of an application.
+    if matches!(command, Command::Elb(_) | Command::PutLogGroup(_) | Command::CodeDeploy(_)) {
+        return true;
+    }
     match command {
-        Command::Together(commands) => commands.iter().any(|command| matches!(command, Command::Asg(_))),
+        Command::Together(commands) => commands.iter().any(|command| {
+            matches!(
+                command,
+                Command::Asg(_) | Command::Vpc(_) | Command::PutSecurityGroup(_) | Command::Elb(_)
+            )
+        }),
+        Command::Vpc(_) | Command::PutSecurityGroup(_) => true,
         other => matches!(other, Command::Iam(_) | Command::PutRole(_) | Command::Asg(_)),
     }
 }

@@ -69,6 +69,7 @@ fn exception(operation: &Operation, path: &str) -> Exception {
         ("cloudtrail", _) => Exception::InvalidLookupAttributes,
         ("cloudwatch", _) => Exception::InvalidParameterValue,
         ("discovery", _) => Exception::InvalidInput,
+        ("sns", _) => berth_model::core::error::SnsError::InvalidParameter.into(),
         // The query protocol renames it to ValidationError.
         _ => Exception::InvalidParameter,
     }

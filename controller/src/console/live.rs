@@ -179,10 +179,12 @@ impl Touched {
             }
             Change::AccessKey(id) => touched("accessKey", id),
             Change::SecurityGroup(id) => touched("securityGroup", id),
+            Change::Vpc => touched("vpc", &""),
             Change::Alarm(name) => touched("alarm", name),
             Change::Repository(name) => touched("repository", name),
             Change::Group(name) if name.is_empty() => touched("driver", name),
             Change::Group(name) => touched("group", name),
+            Change::Job(key) => touched("schedule", key),
             Change::History => touched("history", &""),
             // What an agent is told is nothing that a page shows.
             Change::Manifest(_) => return None,

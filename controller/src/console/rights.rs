@@ -106,6 +106,7 @@ impl Console {
             Change::AccessKey(_) => {
                 may("/berth.admin.v1.Admin/ListAccessKeys", &admin::ListAccessKeysRequest::default())
             }
+            Change::Vpc => may("/berth.ec2.v1.Networks/DescribeVpcs", &ec2::DescribeVpcsRequest::default()),
             Change::SecurityGroup(_) => may(
                 "/berth.ec2.v1.Networks/DescribeSecurityGroups",
                 &ec2::DescribeSecurityGroupsRequest::default(),
@@ -125,6 +126,10 @@ impl Console {
             Change::Group(name) => may(
                 "/berth.capacity.v1.Capacity/DescribeCapacityGroup",
                 &capacity::DescribeCapacityGroupRequest { name: name.clone() },
+            ),
+            Change::Job(key) => may(
+                "/berth.jobs.v1.Jobs/DescribeJob",
+                &berth_proto::jobs::v1::DescribeJobRequest { name: key.to_string() },
             ),
             // It names nothing.
             Change::History => true,

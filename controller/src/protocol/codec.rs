@@ -12,7 +12,7 @@ use super::json::Times;
 use super::query::Dialect;
 use super::schema::Schema;
 use super::target::{self, Operation};
-use super::{cbor, event_stream, json, query};
+use super::{cbor, event_stream, json, query, rest, rest_json, rest_xml};
 use crate::api::edge::RequestId;
 use crate::services;
 use crate::services::definition::AwsService;
@@ -26,6 +26,10 @@ pub(super) enum Codec {
     Query(Dialect),
     /// Smithy RPC 2: the operation in the path, CBOR in the body.
     Cbor,
+    /// The operation in the method and the path, JSON in the body.
+    RestJson,
+    /// The same with XML.
+    RestXml,
 }
 
 /// A response to an AWS client.
@@ -39,6 +43,7 @@ const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
+const PLAIN_JSON: HeaderValue = HeaderValue::from_static("application/json");
 const CBOR: HeaderValue = HeaderValue::from_static(cbor::KIND);
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 
@@ -47,6 +52,11 @@ const XML: HeaderValue = HeaderValue::from_static("text/xml");
 impl Codec {
     /// The protocol of a request, by its headers.
     pub(super) fn of(headers: &HeaderMap) -> Self {
+        match rest::signed_for(headers) {
+            Some("scheduler") => return Self::RestJson,
+            Some("route53") => return Self::RestXml,
+            _ => {}
+        }
         let form = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         match form {
             Some(kind) if kind.starts_with(FORM) => Self::Query(Dialect::of(headers)),
@@ -57,7 +67,7 @@ impl Codec {
 
     /// Whether all that comes by it has to be signed: who asks without a key asks by a form.
     pub(super) fn is_signed(self) -> bool {
-        matches!(self, Self::Json | Self::Cbor)
+        !matches!(self, Self::Query(_))
     }
 
     /// The service and the operation that a request is for.
@@ -74,6 +84,9 @@ impl Codec {
             }
             Self::Query(_) => query::operation(body)?,
             Self::Cbor => cbor::operation(request.uri.path())?,
+            Self::RestJson | Self::RestXml => {
+                return rest::route(request).map(|route| (route.service, route.operation));
+            }
         };
         Some((service, service.operation(&name)?))
     }
@@ -86,6 +99,7 @@ impl Codec {
             Self::Json => target(),
             Self::Query(_) => query::action(body),
             Self::Cbor => request.uri.path().rsplit('/').next().map(str::to_owned),
+            Self::RestJson | Self::RestXml => Some(format!("{}:{}", request.method, request.uri.path())),
         };
         // It comes back to who sent it, and into logs.
         let is_plain = |name: &String| name.len() <= NAME && name.chars().all(|char| char.is_ascii_graphic());
@@ -93,10 +107,12 @@ impl Codec {
     }
 
     /// The message in a body.
-    pub(super) fn read(self, operation: &Operation, body: &[u8]) -> Result<Vec<u8>, Fault> {
+    pub(super) fn read(self, operation: &Operation, request: &Parts, body: &[u8]) -> Result<Vec<u8>, Fault> {
         Ok(match self {
             Self::Json => json::read(operation.input, body)?,
             Self::Cbor => cbor::read(operation.input, body)?,
+            Self::RestJson => rest_json::read(operation, rest::bound(operation, request), body)?,
+            Self::RestXml => rest_xml::read(operation.input, rest::bound(operation, request), body)?,
             Self::Query(dialect) if query::is_trial(dialect, body) => {
                 let text = "Request would have succeeded, but DryRun flag is set.";
                 return Err(Fault::new("DryRunOperation", text));
@@ -116,12 +132,19 @@ impl Codec {
         let mut document = Vec::with_capacity(message.len() * 2);
         let unreadable = |_| Fault::new("ServerException", "The response could not be encoded.");
         let times = match self {
-            Self::Json | Self::Cbor => Times::EpochSeconds,
-            Self::Query(_) => Times::Rfc3339,
+            Self::Json | Self::Cbor | Self::RestJson => Times::EpochSeconds,
+            Self::Query(_) | Self::RestXml => Times::Rfc3339,
         };
         json::write(operation.output, message, times, &mut document).map_err(unreadable)?;
         Ok(match self {
             Self::Json => response(StatusCode::OK, JSON, document, id),
+            Self::RestJson => response(StatusCode::OK, PLAIN_JSON, document, id),
+            Self::RestXml => {
+                let (status, headers, body) = rest_xml::answer(operation, &document);
+                let mut response = response(status, XML, body, id);
+                response.headers_mut().extend(headers);
+                response
+            }
             Self::Cbor => {
                 cbor::headed(response(StatusCode::OK, CBOR, cbor::write(operation.output, &document), id))
             }
@@ -146,11 +169,20 @@ impl Codec {
                 response(query::status(fault), XML, query::fault(dialect, fault, id).into_bytes(), id)
             }
             Self::Cbor => cbor::headed(response(fault.status(), CBOR, cbor::fault(fault), id)),
+            Self::RestJson => {
+                let (status, body) = rest_json::fault(fault);
+                response(status, PLAIN_JSON, body, id)
+            }
+            Self::RestXml => {
+                let (status, body) = rest_xml::fault(fault, id);
+                return response(status, XML, body, id);
+            }
         };
         if let Some(code) = query::renamed(fault).and_then(|code| HeaderValue::from_str(&code).ok()) {
             response.headers_mut().insert(QUERY_ERROR, code);
         }
-        if let Ok(name) = HeaderValue::from_str(&fault.name) {
+        let name = if self == Self::RestJson { rest_json::code(&fault.name) } else { &fault.name };
+        if let Ok(name) = HeaderValue::from_str(name) {
             response.headers_mut().insert(ERROR_TYPE, name);
         }
         response

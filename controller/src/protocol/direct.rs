@@ -83,6 +83,11 @@ pub(crate) fn encode(path: &str, document: &[u8]) -> Result<Vec<Vec<u8>>, Fault>
     requests(document)?.iter().map(|request| Ok(json::read_value(operation.input, request)?)).collect()
 }
 
+/// Every operation.
+pub(super) fn all() -> impl Iterator<Item = &'static Operation> {
+    OPERATIONS.values()
+}
+
 /// What decides whether these calls are allowed.
 pub(crate) fn authorizer(api: &Api) -> Authorizer {
     api.authorizer(crate::services::operations())

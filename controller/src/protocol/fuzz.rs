@@ -24,11 +24,12 @@ pub fn transcoder(place: u16, document: &[u8]) -> bool {
     true
 }
 
-/// Any form, as any message: it is read or refused. Gives whether it could be read.
+/// Any form or XML, as any message: it is read or refused. Gives whether it could be read.
 pub fn form(place: u16, form: &[u8]) -> bool {
     let names: Vec<&str> = Schema::get().names().collect();
     let name = names[usize::from(place) % names.len()];
     let index = Schema::get().message(name).expect("a message of the schema");
+    let _ = super::rest_xml::read(index, serde_json::Map::new(), form);
     let Ok((document, unknown)) = super::form::document(index, form) else { return false };
     read(index, document.to_string().as_bytes()).is_ok() && unknown.is_none()
 }

@@ -47,6 +47,7 @@ impl Dialect {
             (Self::Common, "ExpiredTokenException") => "ExpiredToken",
             (Self::Common, "InvalidParameterException") => "ValidationError",
             (Self::Common, "ServerException") => "InternalFailure",
+            (Self::Common, "AlreadyExistsException" | "InsufficientCapabilitiesException") => name,
             (Self::Ec2, "InvalidSignatureException" | "UnrecognizedClientException") => "AuthFailure",
             (Self::Ec2, "ExpiredTokenException") => "RequestExpired",
             (Self::Ec2, "AccessDeniedException") => "UnauthorizedOperation",
@@ -206,13 +207,22 @@ fn named(dialect: Dialect, name: &str, (value, message): (&Value, Option<Index>)
     xml.push_str(&format!("</{name}>"));
 }
 
+/// A parser would drop a literal carriage return, and reject a document with another control character.
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    let is_illegal =
+        |it| matches!(it, '\0'..='\u{8}' | '\u{b}' | '\u{c}' | '\u{e}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;");
+    text.replace('\r', "&#13;").replace(is_illegal, "\u{fffd}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_text_gives_well_formed_xml() {
+        assert_eq!(escape("\u{1b}[1m<a>\r\n"), "\u{fffd}[1m&lt;a&gt;&#13;\n");
+    }
 
     #[test]
     fn an_error_has_the_status_by_which_clients_know_whether_to_try_again() {

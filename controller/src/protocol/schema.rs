@@ -13,6 +13,7 @@ use prost_reflect::{
     DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
 };
 
+use super::json::empty;
 use super::members::{self, Absent};
 use crate::services;
 
@@ -31,6 +32,8 @@ pub type Index = usize;
 pub(super) struct Message {
     /// In the order of their numbers.
     pub(super) members: Vec<Member>,
+    /// Whether it has the field [`empty::FIELD`], which is not among its members.
+    pub(super) records_empty: bool,
     by_json_name: HashMap<Box<str>, usize>,
     by_number: Vec<Option<usize>>,
     absent: Vec<Absent>,
@@ -41,6 +44,8 @@ pub(super) struct Message {
 pub(super) struct Member {
     pub(super) number: u32,
     pub(super) json_name: Box<str>,
+    /// Its name in the schema without underscores, which for EC2 is closer to the SDKs' than its name on the wire.
+    plain_name: Box<str>,
     pub(super) many: Many,
     pub(super) shape: Shape,
 }
@@ -88,6 +93,7 @@ pub(super) struct Spellings {
 
 /// Members of Berth's own have numbers from here on; AWS does not know them.
 pub(super) const OWN_MEMBERS: u32 = 1_000;
+const EMPTY_FIELDS: &str = "empty_fields";
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::build(Extent::Aws, 0));
 /// Where nobody opens a console it is never made.
@@ -153,6 +159,20 @@ fn is_served(package: &str) -> bool {
 impl Message {
     pub(super) fn by_json_name(&self, name: &str) -> Option<&Member> {
         self.by_json_name.get(name).map(|index| &self.members[*index])
+    }
+
+    /// The member that has this name in any case, on the wire or in the schema.
+    pub(super) fn by_any_name(&self, name: &str) -> Option<&Member> {
+        let on_wire = || self.by_json_name.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let in_schema = || self.members.iter().find(|member| member.plain_name.eq_ignore_ascii_case(name));
+        self.by_json_name(name)
+            .or_else(|| on_wire().map(|(_, index)| &self.members[*index]))
+            .or_else(in_schema)
+    }
+
+    /// As [`Self::absent`], without regard to case.
+    pub(super) fn absent_in_any_case(&self, name: &str) -> Option<&Absent> {
+        self.absent.iter().find(|absent| absent.name.eq_ignore_ascii_case(name))
     }
 
     /// The member of this name that AWS has and the schema lacks.
@@ -229,7 +249,7 @@ impl Builder<'_> {
         // Lists of an answer itself are always written.
         let is_answer = message.name().ends_with("Response");
         let is_known = |field: &FieldDescriptor| self.extent == Extent::Whole || field.number() < OWN_MEMBERS;
-        let known = message.fields().filter(is_known);
+        let known = message.fields().filter(is_known).filter(|field| field.name() != EMPTY_FIELDS);
         let mut members: Vec<_> = known.map(|field| self.member(&field, is_answer)).collect();
         members.sort_by_key(|member| member.number);
         let places = || members.iter().enumerate();
@@ -243,7 +263,8 @@ impl Builder<'_> {
         let last = members.last().map_or(0, |member| member.number);
         let by_number = (0..=last).map(|number| members.iter().position(|member| member.number == number));
         let absent = self.absent.get(message.full_name()).cloned().unwrap_or_default();
-        Message { by_number: by_number.collect(), by_json_name, members, absent }
+        let records_empty = message.get_field(empty::FIELD).is_some_and(|field| field.name() == EMPTY_FIELDS);
+        Message { by_number: by_number.collect(), records_empty, by_json_name, members, absent }
     }
 
     fn member(&self, field: &FieldDescriptor, is_answer: bool) -> Member {
@@ -258,6 +279,7 @@ impl Builder<'_> {
         Member {
             number: field.number(),
             json_name: field.json_name().into(),
+            plain_name: field.name().replace('_', "").into(),
             many,
             shape: shape.expect("the packages that are served use only kinds that AWS JSON has"),
         }

@@ -27,7 +27,10 @@ pub struct Operation {
     pub is_strict: bool,
 }
 
-static OPERATIONS: LazyLock<BTreeMap<(&'static str, String), Operation>> = LazyLock::new(operations);
+/// The signing name and the query version of a service. The two versions of Elastic Load Balancing share the first.
+type ServiceKey = (&'static str, &'static str);
+
+static OPERATIONS: LazyLock<BTreeMap<(ServiceKey, String), Operation>> = LazyLock::new(operations);
 
 /// The service of an `X-Amz-Target` and the operation's name in it.
 pub fn of_target(target: &str) -> Option<(&'static AwsService, &str)> {
@@ -49,17 +52,17 @@ pub fn of_version(version: &str) -> Option<&'static AwsService> {
 impl AwsService {
     /// The operation of this name.
     pub fn operation(&self, name: &str) -> Option<&'static Operation> {
-        OPERATIONS.get(&(self.signing_name, name.to_owned()))
+        OPERATIONS.get(&((self.signing_name, self.query_version), name.to_owned()))
     }
 
     /// All its operations, by name.
     pub fn operations(&self) -> impl Iterator<Item = &'static Operation> {
-        let name = self.signing_name;
-        OPERATIONS.iter().filter(move |((of, _), _)| *of == name).map(|(_, operation)| operation)
+        let key = (self.signing_name, self.query_version);
+        OPERATIONS.iter().filter(move |((of, _), _)| *of == key).map(|(_, operation)| operation)
     }
 }
 
-fn operations() -> BTreeMap<(&'static str, String), Operation> {
+fn operations() -> BTreeMap<(ServiceKey, String), Operation> {
     let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
     let mut operations = BTreeMap::new();
     for service in pool.services() {
@@ -80,7 +83,8 @@ fn operations() -> BTreeMap<(&'static str, String), Operation> {
                 is_stream: method.is_server_streaming(),
                 is_strict: served.is_strict,
             };
-            operations.insert((served.signing_name, method.name().to_owned()), operation);
+            operations
+                .insert(((served.signing_name, served.query_version), method.name().to_owned()), operation);
         }
     }
     operations

@@ -175,12 +175,13 @@ impl Consensus {
         let peers = Peers::new(setup.connector.clone(), signer, setup.config.silence_max());
         match setup.storage.clone() {
             Storage::Directory(dir) => {
-                let Opened { stores, standing, joining } = entrance::open(&dir, &setup, &peers).await?;
+                let Opened { stores, standing, joining } =
+                    Box::pin(entrance::open(&dir, &setup, &peers)).await?;
                 let Stores { disk, id, log, snapshots, newest } = stores;
                 let most = setup.config.snapshot_every_mib << 20;
                 let log_bytes = Space::of(&dir).map_or(most, |space| space.log_bytes(most));
                 let place = Place { id, peers, generation: standing.generation, joining, disk: Some(disk) };
-                let started = start_with(setup, place, log.clone(), (snapshots, newest)).await?;
+                let started = Box::pin(start_with(setup, place, log.clone(), (snapshots, newest))).await?;
                 let compaction = compaction::run(started.0.raft.clone(), log, log_bytes);
                 spawn_until(&started.0.stopping, &shutdown, "log-compaction", compaction);
                 entrance::check_cluster(&dir, started.view().cluster_id(), &standing.cluster_id)?;
@@ -193,7 +194,7 @@ impl Consensus {
                 let id = disk.id(|| ControllerId::draw(&setup.entropy));
                 let snapshots = SnapshotStore::memory(Arc::clone(&disk.snapshot))?;
                 let place = Place { id, peers, generation: 0, joining: None, disk: None };
-                start_with(setup, place, disk, snapshots).await
+                Box::pin(start_with(setup, place, disk, snapshots)).await
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::api::error::Error;
 use crate::api::handlers::{Answer, Done, Handlers};
 
 mod attachment;
+mod configuration;
 pub(super) mod definition;
 mod permissions;
 mod reconcile;
@@ -128,9 +129,11 @@ impl Groups for Handlers {
         let response = self.read(request, |_, view| {
             Ok(pb::DescribeAccountLimitsResponse {
                 max_number_of_auto_scaling_groups: render::int(GROUPS),
-                max_number_of_launch_configurations: Some(0),
+                max_number_of_launch_configurations: render::int(berth_model::ec2::limits::LAUNCH_TEMPLATES),
                 number_of_auto_scaling_groups: render::int(view.asg().groups().count()),
-                number_of_launch_configurations: Some(0),
+                number_of_launch_configurations: render::int(
+                    view.launch_templates().iter().filter(|it| it.configuration.is_some()).count(),
+                ),
             })
         });
         response.await

@@ -22,9 +22,11 @@ use super::audit::Audit;
 use crate::api::auth::{NotASealingKey, SealingKey};
 use crate::api::usage::Usage;
 use crate::api::{self, Api};
+use crate::client::Client;
 use crate::config::Config;
 use crate::console::Console;
 use crate::proposer::Proposer;
+use crate::protocol::internal::Internal;
 use crate::protocol::{Endpoint, Transport};
 use crate::raft::Consensus;
 use crate::raft::service::PeerService;
@@ -32,6 +34,7 @@ use crate::reconcile::Context;
 use crate::region::Regions;
 use crate::services::acm::acme::{self, Issuer};
 use crate::services::cloudwatch::collect;
+use crate::services::logs::filtering::Filtering;
 use crate::services::{autoscaling, ecr, host, volume};
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
@@ -96,7 +99,10 @@ impl Assembled {
         let web = web(config.webhook_ca.as_deref())?;
         let drivers = config.drivers.as_deref().map(berth_driver::Drivers::load);
         let drivers = drivers.transpose()?.unwrap_or_default();
-        let needed = (Arc::new(archive.clone()) as Arc<dyn logs::LogArchive>, web.clone());
+        let measures = Arc::new(Measures { store: metrics.clone(), consensus: consensus.clone() });
+        let filtering = Filtering::new(archive.clone(), consensus.feed().clone(), clock.clone());
+        filtering.start(Arc::clone(&measures) as Arc<dyn api::MetricSource>, shutdown);
+        let needed = (Arc::new(filtering.clone()) as Arc<dyn logs::LogArchive>, web.clone());
         let (proxies, heard) =
             (Proxies::new(consensus.clone(), identity, needed, shutdown.child())?, Heard::default());
         let current: leader::Current = Arc::new(watch::channel(None).0);
@@ -109,12 +115,12 @@ impl Assembled {
             membership: Arc::new(Members(consensus.clone())),
             reconcilers: Arc::clone(&reconciling) as Arc<dyn api::Reconcilers>,
             logs: Arc::new(LogStreams { sessions: sessions.clone(), consensus: consensus.clone() }),
-            archive: Arc::new(archive.clone()),
+            archive: Arc::new(filtering),
             audit: audit.trail.clone(),
             conduits: Arc::new(Ways { sessions: sessions.clone(), consensus: consensus.clone() }),
             usage: Arc::new(Usages { sessions: sessions.clone(), consensus: consensus.clone() }),
             proxies: Arc::new(heard.clone()),
-            metrics: Arc::new(Measures { store: metrics.clone(), consensus: consensus.clone() }),
+            metrics: measures,
             clock: clock.clone(),
             entropy: entropy.clone(),
             policy: config.policy(),
@@ -130,6 +136,7 @@ impl Assembled {
             registry_host: config.registry_host.clone().unwrap_or_else(|| aws_address.clone()),
             aws_address,
             aws_tls: config.aws_tls,
+            smtp: config.smtp.clone(),
             registry: registry_access.map(|(url, secret)| api::dependencies::Registry { url, secret }),
             shutdown: shutdown.child(),
         };
@@ -150,6 +157,8 @@ impl Assembled {
             .add_service(AgentsServer::new(sessions.clone()))
             .add_service(ProxiesServer::new(proxies.clone()));
         let routes = services::routes(&api, others)?;
+        let internal = Internal { routes: routes.clone(), entropy: entropy.clone() };
+        let client = Client::new(Arc::new(internal), api.handlers());
         let transport = if config.aws_tls { Transport::Tls } else { Transport::Plain };
         let aws = Endpoint::new(
             &api,
@@ -169,6 +178,7 @@ impl Assembled {
         let images = crate::registry::Registry::new(&api, routes.clone());
         let aws =
             api::audit::source::remember(aws.into_routes(|routes| console.beside(images.beside(routes))));
+        let aws = if config.aws_trust_loopback { api::auth::loopback::trust(aws) } else { aws };
         metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);
         metrics::reconcilers::register(registry, Arc::clone(&current));
         store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
@@ -219,6 +229,7 @@ impl Assembled {
                 host::Worker::new(api.handlers()),
                 ecr::Worker::new(api.handlers()),
                 autoscaling::Worker::new(api.handlers(), drivers),
+                (api.handlers().clone(), client),
             ),
             current,
             usage: api.usage(),

@@ -109,8 +109,12 @@ macro_rules! streams {
 }
 
 mod capacity;
+mod cloudformation;
 mod ecr;
 mod host;
+mod jobs;
+mod notify;
+mod rules;
 
 fn safe<R>(_: &R) -> Repeat {
     Repeat::Safe

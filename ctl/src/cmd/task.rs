@@ -14,7 +14,7 @@ use crate::names::short;
 use crate::view;
 
 mod launch;
-mod network;
+pub(super) mod network;
 pub(crate) mod usage;
 mod wait;
 

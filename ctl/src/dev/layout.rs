@@ -162,6 +162,8 @@ pub(super) fn command(state: &State, member: &Member, dir: &Path) -> (&'static s
                 let others = endpoints.into_iter().filter(|other| *other != address).collect::<Vec<_>>();
                 pairs.push(("--join", others.join(",")));
             }
+            // CDK's bucket denies requests without TLS.
+            arguments.push("--aws-trust-loopback".to_owned());
             arguments.extend(flat(pairs));
             ("berth-controller", arguments)
         }
@@ -242,8 +244,8 @@ mod tests {
         assert_eq!(
             line(0),
             "berth-controller --identity /d/controller.json --data-dir /d/controller-1 --ready-file \
-             /d/controller-1.ready.json --bootstrap --listen 127.0.0.1:7400 --advertise 127.0.0.1:7400 \
-             --ops-listen 127.0.0.1:7401 --aws-listen 127.0.0.1:7402 --traffic-addresses 127.1.0.0/24"
+             /d/controller-1.ready.json --bootstrap --aws-trust-loopback --listen 127.0.0.1:7400 \
+             --advertise 127.0.0.1:7400 --ops-listen 127.0.0.1:7401 --aws-listen 127.0.0.1:7402 --traffic-addresses 127.1.0.0/24"
         );
         assert!(line(1).ends_with("--join 127.0.0.1:7400,127.0.0.1:7420"), "{}", line(1));
         assert_eq!(

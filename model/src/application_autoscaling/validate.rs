@@ -125,7 +125,7 @@ pub fn describe(
     view: &State,
 ) -> Result<Page<pb::ScalableTarget>, ApiError> {
     let asked = &request.resource_ids;
-    let found = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view);
+    let found = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
     let found = found.filter(|target| asked.is_empty() || asked.contains(&target.resource_id()));
     let shown = found.map(|target| pb::ScalableTarget {
         resource_id: Some(target.resource_id()),
@@ -150,6 +150,7 @@ pub fn activities(
     request: &pb::DescribeScalingActivitiesRequest,
     view: &State,
 ) -> Result<Page<pb::ScalingActivity>, ApiError> {
+    check_namespace(request.service_namespace.as_deref())?;
     let is_other =
         |given: Option<&str>, own: &str| given.is_some_and(|given| !given.is_empty() && given != own);
     let nothing = is_other(request.service_namespace.as_deref(), NAMESPACE)
@@ -257,10 +258,23 @@ fn here<'a>(
     namespace: Option<&str>,
     dimension: Option<&str>,
     view: &'a State,
-) -> impl Iterator<Item = &'a Target> {
+) -> Result<impl Iterator<Item = &'a Target>, ApiError> {
+    check_namespace(namespace)?;
     let is_own = |given: Option<&str>, own: &str| given.is_none_or(|given| given.is_empty() || given == own);
     let is_here = is_own(namespace, NAMESPACE) && is_own(dimension, DIMENSION);
-    view.autoscaling().targets().filter(move |_| is_here)
+    Ok(view.autoscaling().targets().filter(move |_| is_here))
+}
+
+/// Listing a namespace that only AWS has finds nothing, but a mistyped one is an error. Source: the API's `ServiceNamespace`.
+fn check_namespace(given: Option<&str>) -> Result<(), ApiError> {
+    const ON_AWS: &str = "ecs elasticmapreduce ec2 appstream dynamodb rds sagemaker custom-resource comprehend lambda \
+        cassandra kafka elasticache neptune workspaces";
+    match given {
+        Some(given) if !given.is_empty() && !ON_AWS.split(' ').any(|known| known == given) => {
+            Err(invalid(format!("ServiceNamespace must be {NAMESPACE}, is {given:?}.")))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// The next generation of a target, as it is.

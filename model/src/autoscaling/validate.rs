@@ -11,6 +11,8 @@ use crate::core::page::{self, Bounds};
 use crate::core::time::Timestamp;
 use crate::state::State;
 
+pub mod balancer;
+pub mod configuration;
 pub mod describe;
 pub mod group;
 pub mod instance;

@@ -3,14 +3,24 @@
 use serde::{Deserialize, Serialize};
 
 mod asg;
+mod codedeploy;
 mod ec2;
 mod ecr;
+mod elb;
+mod route53;
 mod s3;
+mod sns;
+mod stack;
 
 pub use asg::AsgError;
+pub use codedeploy::CodeDeployError;
 pub use ec2::Ec2Error;
 pub use ecr::EcrError;
+pub use elb::ElbError;
+pub use route53::Route53Error;
 pub use s3::S3Error;
+pub use sns::SnsError;
+pub use stack::StackError;
 
 /// An ECS exception. The controller's error table gives each its gRPC code and HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -107,6 +117,10 @@ pub enum Exception {
     ParameterVersionLabelLimitExceeded,
     /// The oldest version of a parameter has a label and makes no room for another.
     ParameterMaxVersionLimitExceeded,
+    /// The `AllowedPattern` of a parameter is not a regular expression.
+    InvalidAllowedPattern,
+    /// The value of a parameter does not match its `AllowedPattern`.
+    ParameterPatternMismatch,
     /// No such role, policy or identity provider.
     NoSuchEntity,
     /// A role or an identity provider of that name is there.
@@ -255,6 +269,10 @@ pub enum Exception {
     AlarmLimitExceeded,
     /// Something that was said of an alarm cannot be read.
     InvalidFormat,
+    /// The text is not an event pattern.
+    InvalidEventPattern,
+    /// The body of a dashboard is not valid.
+    InvalidDashboard,
     /// An alarm is needed by another.
     ResourceConflict,
     /// An exception that only ECR has.
@@ -265,6 +283,16 @@ pub enum Exception {
     Ec2(Ec2Error),
     /// An error code that only EC2 Auto Scaling has.
     Asg(AsgError),
+    /// An error code that only Route 53 has.
+    Route53(Route53Error),
+    /// An error code that only CodeDeploy has.
+    CodeDeploy(CodeDeployError),
+    /// An error code that only Classic Load Balancers have.
+    Elb(ElbError),
+    /// Of CloudFormation.
+    Stack(StackError),
+    /// Of SNS.
+    Sns(SnsError),
 }
 
 /// A refusal: which exception, and a text that says what was wrong with which input.
@@ -287,6 +315,11 @@ impl Exception {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Asg(error) => error.name(),
+            Self::Route53(error) => error.name(),
+            Self::CodeDeploy(error) => error.name(),
+            Self::Elb(error) => error.name(),
+            Self::Stack(error) => error.name(),
+            Self::Sns(error) => error.name(),
             Self::Ecr(error) => error.name(),
             Self::S3(error) => error.name(),
             Self::Ec2(error) => error.name(),
@@ -336,6 +369,8 @@ impl Exception {
             Self::InterfaceNotFound => "InvalidNetworkInterfaceID.NotFound",
             Self::ParameterVersionLabelLimitExceeded => "ParameterVersionLabelLimitExceeded",
             Self::ParameterMaxVersionLimitExceeded => "ParameterMaxVersionLimitExceeded",
+            Self::InvalidAllowedPattern => "InvalidAllowedPatternException",
+            Self::ParameterPatternMismatch => "ParameterPatternMismatchException",
             Self::NoSuchEntity => "NoSuchEntityException",
             Self::EntityAlreadyExists => "EntityAlreadyExistsException",
             Self::DeleteConflict => "DeleteConflictException",
@@ -410,6 +445,8 @@ impl Exception {
             Self::AlarmNotFound => "ResourceNotFound",
             Self::AlarmLimitExceeded => "LimitExceededFault",
             Self::InvalidFormat => "InvalidFormatFault",
+            Self::InvalidEventPattern => "InvalidEventPatternException",
+            Self::InvalidDashboard => "InvalidParameterInput",
             Self::ResourceConflict => "ResourceConflict",
         }
     }

@@ -16,6 +16,7 @@ use crate::core::digest::Digest;
 use crate::core::error::{ApiError, EcrError};
 use crate::core::tag;
 use crate::core::time::Timestamp;
+use crate::events::inbox::{Fact, Kind};
 use crate::state::State;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
@@ -180,7 +181,16 @@ fn put_image(context: &mut Context<'_>, put: &PutImage) -> Result<(), ApiError> 
         add(&mut repository)?;
         return create(context, repository);
     }
-    edit(context, &put.repository, |repository, _| add(repository))
+    edit(context, &put.repository, |repository, _| add(repository))?;
+    if !put.is_cached {
+        context.state.events.emit(Kind::Image, context.revision, now, || Fact::Image {
+            repository: put.repository.clone(),
+            digest: put.digest.to_string(),
+            tag: put.tag.clone(),
+            media_type: put.manifest.media_type.clone(),
+        });
+    }
+    Ok(())
 }
 
 /// An image that something needs is only hidden. The garbage collector removes it later.

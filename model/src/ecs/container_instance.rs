@@ -105,6 +105,11 @@ impl InstanceStatus {
 // === impl ContainerInstance ===
 
 impl ContainerInstance {
+    /// Whether its agent gives tasks addresses, but is too old to isolate VPCs.
+    pub fn predates_vpcs(&self) -> bool {
+        self.network.is_some() && !self.has_attribute(crate::ec2::network::VPC_CAPABILITY)
+    }
+
     /// Whether an attribute is there, from either writer.
     pub fn has_attribute(&self, name: &str) -> bool {
         self.custom_attributes.has(name) || self.attributes.has(name)

@@ -136,10 +136,23 @@ fn reseal(state: &mut State, value: &Resealed) {
                 state.parameters.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
             versions.for_each(|version| replace(&mut version.sealed_value));
         }
+        SealedIn::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
         SealedIn::Certificate(id) => {
             let Some(certificate) = state.certificates.get_mut(id).map(Arc::make_mut) else { return };
             replace(&mut certificate.sealed_key);
             certificate.request.iter_mut().for_each(|request| replace(&mut request.sealed_account));
+        }
+        SealedIn::Stack(name) => {
+            let stack = state.stacks.stacks.get_mut(name);
+            stack.into_iter().for_each(|stack| replace(&mut Arc::make_mut(stack).sealed_key));
+        }
+        SealedIn::Subscription(arn) => {
+            let subscription = state.sns.subscriptions.get_mut(arn);
+            subscription.into_iter().for_each(|it| replace(&mut Arc::make_mut(it).sealed));
+        }
+        SealedIn::Connection(name) => {
+            let connection = state.events.connections.get_mut(name);
+            connection.into_iter().for_each(|connection| replace(&mut Arc::make_mut(connection).sealed));
         }
         SealedIn::Object(bucket, key) => {
             let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));

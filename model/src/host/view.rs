@@ -133,13 +133,39 @@ pub fn sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
             sealed: &version.sealed_value,
         })
     });
+    let stacks = view.stacks.stacks().map(|stack| SealedValue {
+        record: SealedIn::Stack(stack.name.clone()),
+        subject: crate::cloudformation::Stack::seal_of(&stack.name),
+        sealed: &stack.sealed_key,
+    });
     let certificates = view.certificates.values().flat_map(|certificate| {
         let account = certificate.request.iter().map(|it| (acm::ACCOUNT_SEAL.to_owned(), &it.sealed_account));
         account.chain([(acm::seal_of(&certificate.id), &certificate.sealed_key)]).map(|(subject, sealed)| {
             SealedValue { record: SealedIn::Certificate(certificate.id.clone()), subject, sealed }
         })
     });
-    let all = keys.chain(secrets).chain(parameters).chain(certificates).chain(data_keys(view));
+    let connections = view.events.connections.values().map(|connection| SealedValue {
+        record: SealedIn::Connection(connection.name.clone()),
+        subject: crate::events::Connection::seal_of(&connection.name),
+        sealed: &connection.sealed,
+    });
+    let all = keys
+        .chain(connections)
+        .chain(secrets)
+        .chain(parameters)
+        .chain(certificates)
+        .chain(stacks)
+        .chain(data_keys(view));
+    let all = all.chain(view.private_ca.iter().map(|ca| SealedValue {
+        record: SealedIn::PrivateCa,
+        subject: acm::CA_SEAL.to_owned(),
+        sealed: &ca.sealed_key,
+    }));
+    let all = all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
+        record: SealedIn::Subscription(subscription.arn.clone()),
+        subject: subscription.arn.clone(),
+        sealed: &subscription.sealed,
+    }));
     all.filter(|value| !value.sealed.is_empty())
 }
 

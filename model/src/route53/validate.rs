@@ -92,7 +92,9 @@ pub fn change_records(request: &pb::ChangeResourceRecordSetsRequest, view: &Stat
             "UPSERT" => Action::Upsert,
             "DELETE" => Action::Delete,
             other => {
-                return Err(ApiError::invalid(format!("Action must be CREATE, UPSERT or DELETE: {other:?}.")));
+                return Err(ApiError::invalid(format!(
+                    "Action must be CREATE, UPSERT or DELETE: {other:?}."
+                )));
             }
         };
         let set = change.resource_record_set.clone().unwrap_or_default();

@@ -87,6 +87,7 @@ impl State {
             secrets,
             security_groups,
             log_groups,
+            log_policies,
             roles,
             identity_providers,
             iam,
@@ -100,8 +101,13 @@ impl State {
             volumes,
             ecr,
             asg,
+            stacks,
             launch_templates,
+            vpcs,
             daemons,
+            events,
+            schedules,
+            sns,
             // In a cluster or of a family, or about something that was.
             task_definitions: _,
             services: _,
@@ -120,6 +126,8 @@ impl State {
             keys: _,
             hosts: _,
             s3: _,
+            route53: _,
+            private_ca: _,
             region: _,
             regions: _,
             index: _,
@@ -133,6 +141,7 @@ impl State {
             && secrets.is_empty()
             && security_groups.is_empty()
             && log_groups.is_empty()
+            && log_policies.is_empty()
             && roles.is_empty()
             && identity_providers.is_empty()
             && iam.is_empty()
@@ -146,7 +155,12 @@ impl State {
             && volumes.is_empty()
             && ecr.is_empty()
             && asg.is_empty()
+            && stacks.is_empty()
             && launch_templates.is_empty()
+            && !vpcs.has_resources()
             && daemons.is_empty()
+            && events.is_empty()
+            && schedules.is_empty()
+            && sns.is_empty()
     }
 }

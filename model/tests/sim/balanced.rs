@@ -81,6 +81,7 @@ fn certificate() -> Certificate {
             proofs: pairs("question", "answer"),
             sealed_account: vec![4, 5, 6],
             failure: None,
+            ..acm::Request::default()
         }),
     }
 }
@@ -116,6 +117,7 @@ pub(crate) fn commands() -> Vec<Command> {
     let (group, certificate) = (group(), certificate());
     let (group_arn, certificate_arn) = (group.arn(state.scope()), acm::arn(&certificate.id, state.scope()));
     let balancer = LoadBalancer {
+        classic: None,
         name: "web".into(),
         id: 4,
         created_at: START,

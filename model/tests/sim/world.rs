@@ -140,7 +140,9 @@ impl World {
                 | Change::SecurityGroup(_)
                 | Change::Alarm(_)
                 | Change::Repository(_)
+                | Change::Vpc
                 | Change::Group(_)
+                | Change::Job(_)
                 | Change::History => {}
             }
         }

@@ -20,8 +20,8 @@ NOT_DENIED = {
     "JoinHost": "the join token in the request is the credential",
 }
 # S3's REST protocol is translated into the calls of its package, and has its own test.
-BERTH_ONLY = {"admin", "agent", "audit", "blob", "capacity", "host", "peer", "s3", "scheduler", "traffic", "volume"}
-BOTOCORE = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "elb": "elbv2"}
+BERTH_ONLY = {"admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "s3", "scheduler", "traffic", "volume"}
+BOTOCORE = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "classic": "elb", "elb": "elbv2"}
 
 nobody = user("nobody")
 console = Console(nobody)

@@ -159,15 +159,19 @@ provoke("ClientException", "UpdateContainerAgent", containerInstance=NOBODY)
 # Services.
 for operation in ("UpdateService", "DeleteService", "ListServiceDeployments", "ListTasks"):
     provoke("ServiceNotFoundException", operation, service="none", serviceName="none")
-classic = [{"loadBalancerName": "old", "containerName": "web", "containerPort": 80}]
-provoke("UnsupportedFeatureException", "CreateService", serviceName="old", taskDefinition="web", desiredCount=1, loadBalancers=classic)
+elb = session().client("elbv2")
+both = elb.create_target_group(Name="both", Protocol="TCP_UDP", Port=53)["TargetGroups"][0]["TargetGroupArn"]
+network = elb.create_load_balancer(Name="both", Type="network")["LoadBalancers"][0]["LoadBalancerArn"]
+elb.create_listener(LoadBalancerArn=network, Protocol="TCP_UDP", Port=5353, DefaultActions=[{"Type": "forward", "TargetGroupArn": both}])
+tcp_udp = [{"targetGroupArn": both, "containerName": "main", "containerPort": 53}]
+provoke("UnsupportedFeatureException", "CreateService", serviceName="old", taskDefinition="web", desiredCount=1, loadBalancers=tcp_udp)
 registry = [{"registryArn": "arn:aws:servicediscovery:us-east-1:000000000000:service/x"}]
 found = {"serviceName": "found", "taskDefinition": "web", "desiredCount": 1, "serviceRegistries": registry}
 provoke("InvalidParameterException", "CreateService", **found)
 ecs.create_service(serviceName="api", taskDefinition="web", desiredCount=0)
 provoke("ClientException", "UpdateService", service="api", taskDefinition="none")
 provoke("InvalidParameterException", "UpdateService", service="api", serviceRegistries=registry)
-provoke("UnsupportedFeatureException", "UpdateService", service="api", loadBalancers=classic)
+provoke("UnsupportedFeatureException", "UpdateService", service="api", loadBalancers=tcp_udp)
 provoke("NamespaceNotFoundException", "ListServicesByNamespace", namespace="shop")
 
 # Service deployments.
@@ -207,7 +211,7 @@ for operation in ("UpdateTaskSet", "UpdateServicePrimaryTaskSet", "DeleteTaskSet
     scale = {"value": 50, "unit": "PERCENT"}
     provoke("TaskSetNotFoundException", operation, **SETS, taskSet=unknown, primaryTaskSet=unknown, scale=scale)
 provoke("InvalidParameterException", "CreateTaskSet", **SETS, taskDefinition="web", serviceRegistries=registry)
-provoke("UnsupportedFeatureException", "CreateTaskSet", **SETS, taskDefinition="web", loadBalancers=classic)
+provoke("UnsupportedFeatureException", "CreateTaskSet", **SETS, taskDefinition="web", loadBalancers=tcp_udp)
 provoke("ClientException", "CreateTaskSet", **SETS, taskDefinition="none")
 for _ in range(100):
     ecs.create_task_set(**SETS, taskDefinition="web", scale={"value": 0, "unit": "PERCENT"})

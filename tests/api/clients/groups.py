@@ -47,7 +47,7 @@ for text, change in [
     ("template other does not exist", {"LaunchTemplate": {"LaunchTemplateName": "other"}}),
     ("has no version 7", {"LaunchTemplate": LAUNCH | {"Version": "7"}}),
     ("medium", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceType": "enormous"})}),
-    ("WeightedCapacity", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceType": "small", "WeightedCapacity": "2"})}),
+    ("WeightedCapacity", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceType": "small", "WeightedCapacity": "0"})}),
     ("InstanceRequirements", {"LaunchTemplate": None, "MixedInstancesPolicy": mixed({"InstanceRequirements": {"VCpuCount": {"Min": 1}, "MemoryMiB": {"Min": 1}}})}),
     ("do not match", {"VPCZoneIdentifier": subnet("b")}),
     ("zone 'a'b' is not valid", {"AvailabilityZones": ["a'b"]}),
@@ -59,7 +59,7 @@ for text, change in [
     ("The drivers are: test", {"Tags": [tag("berth:driver", "other")]}),
     ("berth:idle is not a setting", {"Tags": [tag("berth:idle", "5")]}),
     ("reserved", {"Tags": [tag("aws:name")]}),
-    ("TargetGroupARNs is not supported", {"TargetGroupARNs": ["arn"]}),
+    ("target group ARN is not valid", {"TargetGroupARNs": ["a b"]}),
 ]:
     invalid(text, asg.create_auto_scaling_group, **{key: value for key, value in (BASE | change).items() if value is not None})
 assert names() == []

@@ -18,7 +18,7 @@ HEADER = """\
 # package, operation, path, limit. `member` is a list item; `key` and `value` are the parts of a map entry.
 """
 # Packages that botocore knows by another name.
-SERVICES = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "elb": "elbv2"}
+SERVICES = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "schedules": "scheduler", "classic": "elb", "elb": "elbv2"}
 
 
 def limits(shape: Shape, path: tuple[str, ...], above: tuple[str, ...]) -> Iterator[tuple[str, int]]:

@@ -13,12 +13,14 @@ use berth_proto::acm::v1::certificates_client::CertificatesClient;
 use berth_proto::admin::v1::admin_client::AdminClient;
 use berth_proto::admin::v1::{Controller, ListControllersRequest};
 use berth_proto::capacity::v1::capacity_client::CapacityClient;
+use berth_proto::cloudformation::v1::stacks_client::StacksClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
 use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
 use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
+use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
 use berth_proto::logs::v1::logs_client::LogsClient;
 use ecs::capacity_providers_client::CapacityProvidersClient;
 use ecs::clusters_client::ClustersClient;
@@ -77,6 +79,10 @@ pub struct Api {
     pub metrics: MetricsClient<Signed>,
     /// Repositories and images.
     pub registries: RegistriesClient<Signed>,
+    /// Rules and events.
+    pub events: EventBridgeClient<Signed>,
+    /// CloudFormation.
+    pub stacks: StacksClient<Signed>,
     /// Log groups.
     pub logs: LogsClient<Signed>,
     /// Certificates.
@@ -118,6 +124,8 @@ impl Api {
             instances: ContainerInstancesClient::with_interceptor(channel.clone(), signer.clone()),
             registries: RegistriesClient::with_interceptor(channel.clone(), signer.clone()),
             metrics: MetricsClient::with_interceptor(channel.clone(), signer.clone()),
+            events: EventBridgeClient::with_interceptor(channel.clone(), signer.clone()),
+            stacks: StacksClient::with_interceptor(channel.clone(), signer.clone()),
             logs: LogsClient::with_interceptor(channel.clone(), signer.clone()),
             certificates: CertificatesClient::with_interceptor(channel.clone(), signer.clone()),
             admin: AdminClient::with_interceptor(channel, signer),

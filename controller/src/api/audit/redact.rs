@@ -31,7 +31,8 @@ const SHOWN: &str = "\
     services source_identity source_path source_volume started_by state_value statistic status subnets tag_keys target \
     target_type task task_definition task_definitions task_set tasks type user value_from version_stage version_stages \
     ecr_repository_prefix image_digest image_tag image_tag_mutability layer_digests lifecycle_policy_text policy_text \
-    daemon_task_definition upstream_registry_url \
+    daemon_task_definition upstream_registry_url overlap schedule_expression schedule_expression_timezone \
+    cidr_block cidr_ipv4 destination_cidr_block destination_ipv6_cidr_block ipv6_cidr_block public_ip rule_action \
     adjustment_type default_version instance_type recurrence source_version time_zone versions";
 
 /// How deep identifiers are taken from a response: its own, and those of the objects that it returns.

@@ -34,6 +34,9 @@ pub(crate) struct Assumed {
     /// Whether the session has only what policies allow, even if the role has none or is in audit mode.
     #[serde(default)]
     pub(crate) is_restricted: bool,
+    /// Whether a service of the controller holds it. No token is issued for such a session.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_service: bool,
     /// The inline session policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) policy: Option<String>,

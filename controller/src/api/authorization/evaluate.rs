@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use berth_model::access::Mode;
 use berth_model::core::id::{ClusterName, Region};
 use berth_model::core::time::Timestamp;
+use berth_model::iam;
 use berth_model::iam::access_key::Role;
 use berth_model::iam::policy::{self, Attached, Caller, Context, Decision, Document, Policies, Request};
 use berth_model::state::{State, View};
@@ -56,6 +57,8 @@ pub(super) struct Identity<'a> {
     /// Whether it has the default rights, because its role has no policy.
     pub(super) is_unrestricted: bool,
     pub(super) is_audited: bool,
+    /// Whether it is a service role of a stack, rule or schedule. Those pass the empty task roles that CDK and Terraform create.
+    pub(super) is_service: bool,
     /// The ARN of its cluster, if it is a task.
     pub(super) home: Option<String>,
     /// Why it has no rights at all.
@@ -95,6 +98,23 @@ pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &State
         })
 }
 
+/// Whether the trust policy of a role lets a service assume it for the resource `source_arn`.
+pub(crate) fn trusts_service(role: &iam::Role, service: &str, source_arn: &str, deployment: &State) -> bool {
+    let mut context = Context::default();
+    context.set("aws:SourceArn", source_arn);
+    context.set("aws:SourceAccount", deployment.scope().account.as_str());
+    let resource = deployment.role_arn(role);
+    let request = Request {
+        caller: Caller::Service(service),
+        action: "sts:AssumeRole",
+        resource: &resource,
+        context: &context,
+    };
+    let policies =
+        Policies { trust: Some(Attached { name: &resource, document: &role.trust }), ..Policies::default() };
+    policy::evaluate(&request, &policies).is_allowed()
+}
+
 /// The message of a denial, as AWS words it.
 pub(super) fn denial(caller: &str, check: &Checked) -> String {
     let Checked { action, resource, reason, .. } = check;
@@ -119,6 +139,7 @@ impl<'a> Identity<'a> {
             // A session never gains rights because its role loses its last policy.
             identity.is_unrestricted &= !assumed.is_restricted;
             identity.is_audited &= !assumed.is_restricted;
+            identity.is_service = assumed.is_service;
             if assumed.has_policies() {
                 let managed = assumed.policy_arns.iter().filter_map(|arn| deployment.managed_policy(arn));
                 let inline = inline.map(|document| Attached { name: "Policy", document });
@@ -182,6 +203,7 @@ impl<'a> Identity<'a> {
             context: Context::default(),
             is_unrestricted: false,
             is_audited: false,
+            is_service: false,
             home: None,
             disabled: None,
         }
@@ -190,21 +212,7 @@ impl<'a> Identity<'a> {
     /// A task gets the rights of an enforced role only if the role's trust policy lets ECS assume it.
     pub(super) fn require_trust(&mut self, name: &str, task_arn: &str) {
         let Some(role) = self.deployment.role(name).filter(|_| !self.is_unrestricted) else { return };
-        let mut context = Context::default();
-        context.set("aws:SourceArn", task_arn);
-        context.set("aws:SourceAccount", self.deployment.scope().account.as_str());
-        let resource = self.deployment.role_arn(role);
-        let request = Request {
-            caller: Caller::Service(TASKS),
-            action: "sts:AssumeRole",
-            resource: &resource,
-            context: &context,
-        };
-        let policies = Policies {
-            trust: Some(Attached { name: &resource, document: &role.trust }),
-            ..Policies::default()
-        };
-        if !policy::evaluate(&request, &policies).is_allowed() {
+        if !trusts_service(role, TASKS, task_arn, self.deployment) {
             self.disabled =
                 Some(format!("because the trust policy of the role {name} does not allow {TASKS}"));
         }
@@ -273,7 +281,7 @@ impl<'a> Identity<'a> {
     fn may_pass(&self, role: &str) -> Result<(), String> {
         let state = if self.deployment.role(role).is_none() {
             "is not in IAM"
-        } else if self.deployment.enforced_mode(role) == Mode::Unrestricted {
+        } else if self.deployment.enforced_mode(role) == Mode::Unrestricted && !self.is_service {
             "has no policy"
         } else if self.deployment.role_mode(role) == Mode::Audit && !self.is_audited {
             "is in audit mode"

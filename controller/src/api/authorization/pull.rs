@@ -99,6 +99,7 @@ impl Puller<'_> {
             context,
             is_unrestricted: false,
             is_audited: false,
+            is_service: false,
             home: None,
             disabled: None,
         }

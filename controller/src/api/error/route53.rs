@@ -5,7 +5,9 @@ use tonic::Code;
 
 pub(super) const fn code(error: E) -> Code {
     match error {
-        E::NoSuchHostedZone | E::NoSuchChange | E::NoSuchHealthCheck | E::VpcAssociationNotFound => Code::NotFound,
+        E::NoSuchHostedZone | E::NoSuchChange | E::NoSuchHealthCheck | E::VpcAssociationNotFound => {
+            Code::NotFound
+        }
         E::HostedZoneAlreadyExists | E::ConflictingDomainExists => Code::AlreadyExists,
         E::InvalidChangeBatch | E::InvalidDomainName | E::InvalidVpcId => Code::InvalidArgument,
         E::HostedZoneNotEmpty

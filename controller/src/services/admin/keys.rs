@@ -100,6 +100,7 @@ pub(super) async fn caller(
         policies: policies.identity.iter().map(|policy| policy.name.to_owned()).collect(),
         groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
         permissions_boundary: policies.boundary.map(|policy| policy.name.to_owned()),
+        region: view.scope().region.clone(),
         arn,
     }))
 }

@@ -84,7 +84,9 @@ impl Group for Ecs {
             | Change::SecurityGroup(_)
             | Change::Alarm(_)
             | Change::Repository(_)
+            | Change::Vpc
             | Change::Group(_)
+            | Change::Job(_)
             | Change::History => {}
         }
     }

@@ -33,6 +33,7 @@ pub(super) fn new(role_arn: &str, session: &str, view: &State) -> Result<Assumed
     })?;
     check_name("roleSessionName", session)?;
     Ok(Assumed {
+        is_service: false,
         role: name.to_owned(),
         role_id: view.role(name).map(|role| role.id.clone()),
         session: session.to_owned(),

@@ -129,6 +129,7 @@ impl Controller {
             pool: berth_model::elbv2::address::Pool::default(),
             issues_certificates: false,
             aws_address: "127.0.0.1:7402".to_owned(),
+            smtp: crate::mail::Config::default(),
             aws_tls: false,
             blobs: crate::store::blobs::Blobs::temporary(),
             registry_host: "registry.test:7701".to_owned(),

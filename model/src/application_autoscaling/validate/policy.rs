@@ -295,7 +295,7 @@ pub fn describe_policies(
     request: &pb::DescribeScalingPoliciesRequest,
     view: &State,
 ) -> Result<Page<pb::ScalingPolicy>, ApiError> {
-    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view);
+    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
     let targets = targets.filter(|target| match &request.resource_id {
         Some(id) => *id == target.resource_id(),
         None => true,

@@ -99,7 +99,7 @@ pub fn describe_actions(
     request: &pb::DescribeScheduledActionsRequest,
     view: &State,
 ) -> Result<Page<pb::ScheduledAction>, ApiError> {
-    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view);
+    let targets = here(request.service_namespace.as_deref(), request.scalable_dimension.as_deref(), view)?;
     let targets = targets.filter(|target| match &request.resource_id {
         Some(id) => *id == target.resource_id(),
         None => true,

@@ -305,7 +305,12 @@ fn assumed(shape: &Shape, kinds: &[Kind<'_>]) -> (Capacity, Attributes) {
         ..Capacity::default()
     };
     let required = kinds.iter().flat_map(|kind| &kind.facts.required_attributes).map(String::as_str);
-    let capabilities = required.chain([fargate::SHARED, fargate::SANDBOX, lease::CAPABILITY]);
+    let capabilities = required.chain([
+        fargate::SHARED,
+        fargate::SANDBOX,
+        lease::CAPABILITY,
+        crate::ec2::network::VPC_CAPABILITY,
+    ]);
     let values = [(CPU_ARCHITECTURE, Some(shape.architecture.as_str())), ("ecs.os-type", Some("linux"))];
     (capacity, capabilities.map(|name| (name, None)).chain(values).collect())
 }

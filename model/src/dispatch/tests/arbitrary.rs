@@ -344,6 +344,7 @@ fn security_group(state: &State, dice: &mut Dice) -> Command {
         egress: Vec::new(),
         generation,
         tags: BTreeMap::new(),
+        vpc_id: None,
     };
     Command::PutSecurityGroup(Box::new(group))
 }
@@ -357,6 +358,7 @@ fn iam(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
             place: name,
             audiences: BTreeSet::new(),
             thumbprints: Vec::new(),
+            generation: dice.below(3),
             created_at: now,
             tags: BTreeMap::new(),
         })),

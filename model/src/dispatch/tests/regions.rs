@@ -155,6 +155,7 @@ fn a_region_of_nothing_but_a_value_keeps_it() {
             kind: ParameterType::String,
             sealed_value: vec![1],
             description: String::new(),
+            allowed_pattern: String::new(),
             key_id: String::new(),
             tier: "Standard".to_owned(),
             data_type: "text".to_owned(),

@@ -21,6 +21,7 @@ fn put(machine: &Machine, version: u64) -> Command {
             kind: ParameterType::SecureString,
             sealed_value: version.to_le_bytes().to_vec(),
             description: String::new(),
+            allowed_pattern: String::new(),
             key_id: String::new(),
             tier: "Standard".to_owned(),
             data_type: "text".to_owned(),

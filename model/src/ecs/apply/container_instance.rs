@@ -26,10 +26,14 @@ pub(crate) fn register(context: &mut Context<'_>, offer: &ContainerInstance) -> 
     if offer.status == InstanceStatus::Inactive {
         return Err(Rejection::Malformed(format!("{} registers as INACTIVE", offer.id)));
     }
-    match context.state.instance(offer.id).cloned() {
+    let outcome = match context.state.instance(offer.id).cloned() {
         None => add(context, offer),
         Some(known) => renew(context, &known, offer),
+    }?;
+    if matches!(outcome, crate::command::Outcome::Applied) {
+        crate::ec2::apply::vpc::name_zone(context, offer.zone());
     }
+    Ok(outcome)
 }
 
 fn add(context: &mut Context<'_>, offer: &ContainerInstance) -> Reply {

@@ -8,6 +8,8 @@ use crate::command::{Outcome, RefusedTask, Rejection, Reply};
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, InstanceId, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
+use crate::ec2::network::VPC_CAPABILITY;
+use crate::ec2::view::{network, vpc};
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{StartTasks, StopTasks, TaskNote, TaskProtection};
 use crate::ecs::limits::{QUEUED_TASKS, TASK_NOTE_BYTES, TASKS_PER_EVENT};
@@ -134,6 +136,9 @@ pub(super) fn in_the_way(state: &State, task: &Task, conditions: Option<&Conditi
         if conditions.is_distinct() { state.tasks_on(task.instance).filter(same_group).count() } else { 0 };
     let group = u32::try_from(group).unwrap_or(u32::MAX);
     let mut reasons = conditions.reasons(&Situation { group, ..Situation::of(state, instance) }, &task.needs);
+    if instance.predates_vpcs() && network::needs_vpc_support(state, task) {
+        reasons.push(Reason::Attribute(VPC_CAPABILITY.to_owned()));
+    }
     let gpus = &task.scheduling.gpu_ids;
     if reasons.is_empty() && !gpus.is_empty() {
         let free = gpu::free(state, task.instance);
@@ -150,6 +155,7 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     let mut task = task.clone();
     task.held = task.needs.clone();
     volume::apply::attach(context, &mut task);
+    attach_to_subnet(context.state, &mut task);
     (task.desired, task.stop, task.observed) = (DesiredStatus::Running, None, Observed::default());
     if let Some(instance) = context.state.instances.get_mut(&task.instance) {
         let instance = Arc::make_mut(instance);
@@ -162,6 +168,17 @@ pub(super) fn add(context: &mut Context<'_>, task: &Task) {
     let message = format!("task {} of {} was placed on {}", task.id, task.definition, task.instance);
     context.note(&task.cluster, task.service().as_ref(), "task", task.id.to_string(), message);
     context.state.put_task(task);
+}
+
+/// Records the task's subnet and address. In a created VPC, a task without security groups is in the default group.
+fn attach_to_subnet(state: &State, task: &mut Task) {
+    task.scheduling.interface = network::interface(state, task).map(Arc::new);
+    let created = task.scheduling.interface.as_ref().filter(|interface| !interface.vpc_id.is_empty());
+    if let Some((interface, membership)) = created.zip(task.network.as_mut())
+        && membership.security_groups.is_empty()
+    {
+        Arc::make_mut(membership).security_groups.push(vpc::default_group(state, &interface.vpc_id));
+    }
 }
 
 /// Rejects more queued tasks than a cluster may have.

@@ -6,6 +6,7 @@ use berth_proto::ecs::v1 as pb;
 use super::capacity_provider::strategy;
 use crate::core::enums::member;
 use crate::core::error::{ApiError, Exception};
+use crate::ec2::validate::vpc::usage;
 use crate::ec2::view::subnet;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::cluster::Cluster;
@@ -78,6 +79,9 @@ impl Launch<'_> {
             }
         };
         check_network(self.network, definition.definition.network_mode(), launch_type)?;
+        if let Some(given) = self.network.and_then(|network| network.awsvpc_configuration.as_ref()) {
+            usage::check(given.subnets.iter().map(String::as_str), &given.security_groups, view)?;
+        }
         check_runnable(&definition.definition)?;
         Ok(Launched { launch_type, platform_version, strategy })
     }

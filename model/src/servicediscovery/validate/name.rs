@@ -89,7 +89,7 @@ pub fn update(
     let mut next = next_of(find(request.id(), view)?);
     let change = request.service.as_ref().ok_or_else(|| invalid("Service should not be null."))?;
     if change.health_check_config.is_some() {
-        return Err(unsupported("HealthCheckConfig of a service"));
+        return Err(unsupported("HealthCheckConfig (use HealthCheckCustomConfig)"));
     }
     if let Some(description) = &change.description {
         check_description(description)?;

@@ -94,7 +94,12 @@ mod tests {
     #[test]
     fn a_rule_lets_out_to_ports_groups_and_addresses() {
         let address = |last| Ipv4Addr::new(10, 0, 0, last);
-        let wanted = Wanted { port: 80, addresses: vec![address(1), address(200)], subnets: Vec::new(), groups: vec!["sg-1"] };
+        let wanted = Wanted {
+            port: 80,
+            addresses: vec![address(1), address(200)],
+            subnets: Vec::new(),
+            groups: vec!["sg-1"],
+        };
         let to = |peer| Rule { peer, protocol: Protocol::Tcp, ports: Some((80, 81)), ..Rule::everything() };
         let block = |last, prefix| Peer::Addresses(Block::around(address(last), prefix));
         let rows = [

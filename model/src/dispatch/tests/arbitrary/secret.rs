@@ -44,6 +44,7 @@ fn parameter(state: &State, now: Timestamp, dice: &mut Dice) -> PutParameter {
         kind: *dice.pick(&ParameterType::ALL),
         sealed_value: vec![1, 2, 3],
         description: String::new(),
+        allowed_pattern: String::new(),
         key_id: String::new(),
         tier: "Standard".into(),
         data_type: "text".into(),

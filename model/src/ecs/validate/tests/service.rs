@@ -284,7 +284,6 @@ fn what_is_not_there_yet_is_refused_and_what_is_off_is_not() {
             json!({"volumeConfigurations": [{"name": "v", "managedEBSVolume": {"snapshotId": "snap-1"}}]}),
             "A managedEBSVolume with a snapshotId",
         ),
-        (json!({"role": "r"}), "A service with a role"),
         (deployment(json!({"bakeTimeInMinutes": 1})), "bakeTimeInMinutes with the strategy ROLLING"),
     ];
     let texts: Vec<(Json, String)> = rows

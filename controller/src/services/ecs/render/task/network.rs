@@ -40,9 +40,9 @@ fn attachment(task: &Task, membership: &Membership) -> pb::Attachment {
     let mut details = vec![("subnetId", subnet.cloned().unwrap_or_default())];
     let reason = interface.and_then(|interface| match &interface.source {
         Source::Instance(reason) => Some(reason.clone()),
-        Source::Subnet(given) => {
-            address.filter(|address| address != given).map(|_| format!("The address {given} is in use on its host."))
-        }
+        Source::Subnet(given) => address
+            .filter(|address| address != given)
+            .map(|_| format!("The address {given} is in use on its host.")),
     });
     details.extend(reason.map(|reason| (OUTSIDE_SUBNET, reason)));
     if let Some(address) = address {
