@@ -32,6 +32,7 @@ pub mod audit;
 pub mod auth;
 pub(crate) mod authorization;
 pub mod dependencies;
+pub(crate) mod descriptors;
 pub mod edge;
 pub(crate) mod error;
 mod exclusive;

@@ -48,5 +48,6 @@ pub mod servicediscovery;
 pub mod sns;
 pub mod ssm;
 pub mod state;
+pub mod task_network;
 pub mod validate;
 pub mod volume;

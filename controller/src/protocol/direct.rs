@@ -5,11 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
 use bytes::Bytes;
 use futures::stream::{BoxStream, SelectAll, StreamExt as _};
 use http::HeaderMap;
-use prost_reflect::DescriptorPool;
 use tonic::service::Routes;
 
 use super::call;
@@ -21,6 +19,7 @@ use crate::api::Api;
 use crate::api::auth::Principal;
 use crate::api::auth::grant::Door;
 use crate::api::authorization::Authorizer;
+use crate::api::descriptors::POOL;
 use crate::api::edge::RequestId;
 use crate::region::Chosen;
 
@@ -110,7 +109,7 @@ fn written(operation: &Operation, message: &Bytes) -> Result<Vec<u8>, Fault> {
 
 /// All whose messages the schema has whole, by their paths.
 fn operations() -> BTreeMap<String, Operation> {
-    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let pool = POOL.clone();
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let asked_once = methods.filter(|method| !method.is_client_streaming());
     let operations = asked_once.filter_map(|method| {

@@ -5,16 +5,16 @@
 
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode_str;
-use prost_reflect::{DescriptorPool, MessageDescriptor};
+use prost_reflect::MessageDescriptor;
 use serde_json::{Map, Value};
 
 use super::schema::{Many, Schema, Shape};
 use super::sigv4::Authorization;
 use super::target::Operation;
+use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
@@ -103,7 +103,7 @@ fn label(segment: &str) -> Option<&str> {
 }
 
 fn routes() -> Vec<Route> {
-    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let pool = POOL.clone();
     let option = |name: &str| {
         pool.get_extension_by_name(&format!("berth.options.v1.{name}")).expect("the schema declares it")
     };

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use prost_reflect::DescriptorPool;
 use quick_xml::Reader;
 use quick_xml::escape::{escape, resolve_xml_entity};
 use quick_xml::events::Event;
@@ -18,6 +16,7 @@ use super::fault::Fault;
 use super::schema::{Index, Many, Schema, Shape};
 use super::target::Operation;
 use super::{json, rest};
+use crate::api::descriptors::POOL;
 use crate::api::edge::RequestId;
 use crate::document::Size;
 
@@ -178,7 +177,7 @@ fn write_element(name: &str, value: &Value, (shape, item): (&Shape, &str), xml: 
 }
 
 fn items() -> BTreeMap<(Index, u32), String> {
-    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let pool = POOL.clone();
     let option = pool.get_extension_by_name("berth.options.v1.xml_item").expect("the schema declares it");
     let mut items = BTreeMap::new();
     for message in pool.all_messages() {

@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
 use prost_reflect::{
     DescriptorPool, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor,
 };
 
 use super::json::empty;
 use super::members::{self, Absent};
+use crate::api::descriptors::POOL;
 use crate::services;
 
 /// The messages of every package that an AWS client can reach.
@@ -129,7 +129,7 @@ impl Schema {
 
     /// Messages to this extent, of which the first is in this place.
     fn build(extent: Extent, first: Index) -> Self {
-        let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+        let pool = POOL.clone();
         let is_known = |package: &str| {
             is_served(package) || (extent == Extent::Whole && services::of_package(package).is_some())
         };

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
-use prost_reflect::DescriptorPool;
-
 use super::schema::{Index, Schema};
+use crate::api::descriptors::POOL;
 use crate::services;
 use crate::services::definition::AwsService;
 
@@ -63,7 +61,7 @@ impl AwsService {
 }
 
 fn operations() -> BTreeMap<(ServiceKey, String), Operation> {
-    let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+    let pool = POOL.clone();
     let mut operations = BTreeMap::new();
     for service in pool.services() {
         let Some(served) =

@@ -45,8 +45,10 @@ fn service(headers: &HeaderMap) -> Option<String> {
     // A request that names a served operation and another service gets the signature error that explains it.
     let target =
         headers.get("x-amz-target").and_then(|target| super::target::of_target(target.to_str().ok()?));
-    let is_served =
-        name == "s3" || target.is_some() || services::aws().any(|service| service.signing_name == name);
+    // The Session Manager plugin signs its data channel for `ssmmessages`.
+    let is_served = matches!(name, "s3" | "ssmmessages")
+        || target.is_some()
+        || services::aws().any(|service| service.signing_name == name);
     (is_plain && !is_served).then(|| name.to_owned())
 }
 

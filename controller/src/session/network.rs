@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use berth_model::core::id::{InstanceId, Region};
-use berth_model::ec2::view::fleet::{Fleet, News};
+use berth_model::task_network::view::{Fleet, News};
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::controller_message::Message;
 use tokio::time::Instant;

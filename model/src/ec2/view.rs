@@ -8,7 +8,6 @@ use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::state::State;
 
-pub mod fleet;
 pub mod launch_template;
 pub mod network;
 pub mod subnet;

@@ -1,6 +1,7 @@
 """A user without a policy calls every operation of the schema, over each AWS protocol and the console. gRPC has its own test."""
 
 import os
+import re
 import time
 import urllib.error
 import urllib.request
@@ -18,10 +19,11 @@ NOT_DENIED = {
     "DescribeAccessMode": "every user should know whether the cluster is strict",
     "AssumeRoleWithWebIdentity": "the token in the request is the credential",
     "JoinHost": "the join token in the request is the credential",
+    "ConfirmSubscription": "the token in the request is the credential",
 }
 # S3's REST protocol is translated into the calls of its package, and has its own test.
 BERTH_ONLY = {"admin", "agent", "audit", "blob", "capacity", "host", "jobs", "peer", "s3", "scheduler", "traffic", "volume"}
-BOTOCORE = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "classic": "elb", "elb": "elbv2"}
+BOTOCORE = {"asg": "autoscaling", "autoscaling": "application-autoscaling", "discovery": "servicediscovery", "schedules": "scheduler", "classic": "elb", "elb": "elbv2"}
 
 nobody = user("nobody")
 console = Console(nobody)
@@ -29,8 +31,9 @@ models = botocore.session.get_session()
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def requests(metadata, operation):
+def requests(model, operation):
     """An empty request in each protocol of the service."""
+    metadata = model.metadata
     for protocol in metadata.get("protocols", [metadata["protocol"]]):
         if protocol == "json":
             headers = {"X-Amz-Target": f"{metadata['targetPrefix']}.{operation}", "Content-Type": f"application/x-amz-json-{metadata['jsonVersion']}"}
@@ -38,20 +41,24 @@ def requests(metadata, operation):
         elif protocol in ("query", "ec2"):
             body = f"Action={operation}&Version={metadata['apiVersion']}".encode()
             yield protocol, "/", {"Content-Type": "application/x-www-form-urlencoded"}, body
+        elif protocol.startswith("rest-"):
+            http = model.operation_model(operation).http
+            body = (b"{}" if protocol == "rest-json" else f"<{operation}Request/>".encode()) if http["method"] in ("POST", "PUT") else None
+            yield protocol, re.sub(r"\{\w+\}", "x", http["requestUri"]), {}, body, http["method"]
         else:
             assert protocol == "smithy-rpc-v2-cbor", protocol
             headers = {"smithy-protocol": "rpc-v2-cbor", "Content-Type": "application/cbor"}
             yield protocol, f"/service/{metadata['targetPrefix']}/operation/{operation}", headers, b"\xa0"
 
 
-def send(metadata, path, headers, body):
-    request = AWSRequest("POST", os.environ["AWS_ENDPOINT_URL"] + path, headers, body)
+def send(metadata, path, headers, body, method="POST"):
+    request = AWSRequest(method, os.environ["AWS_ENDPOINT_URL"] + path, headers, body)
     name = metadata.get("signingName", metadata["endpointPrefix"])
     SigV4Auth(Credentials(nobody.id, nobody.secret), name, "us-east-1").add_auth(request)
     try:
-        return opener.open(urllib.request.Request(request.url, body, dict(request.headers)), timeout=60).read()
+        return opener.open(urllib.request.Request(request.url, body, dict(request.headers), method=method), timeout=60).read()
     except urllib.error.HTTPError as error:
-        return error.read()
+        return error.headers.get("x-amzn-errortype", "").encode() + error.read()
 
 
 def response(call, *arguments):
@@ -69,9 +76,9 @@ for path in os.environ["OPERATIONS"].split():
     results = {"console": response(console.post, f"call/{path}", {})}
     if package not in BERTH_ONLY:
         if package not in known:
-            known[package] = models.get_service_model(BOTOCORE.get(package, package)).metadata
+            known[package] = models.get_service_model(BOTOCORE.get(package, package))
         for protocol, *request in requests(known[package], operation):
-            results[protocol] = response(send, known[package], *request)
+            results[protocol] = response(send, known[package].metadata, *request)
     for protocol, text in results.items():
         if package in ("blob", "peer", "traffic") and "UnknownOperationException" in text:
             continue  # The console cannot even encode these.
@@ -80,4 +87,4 @@ for path in os.environ["OPERATIONS"].split():
             allowed.append((protocol, path, text[:200]))
 print(seen)
 assert not allowed, allowed
-assert seen.keys() == {"console", "json", "query", "ec2", "smithy-rpc-v2-cbor"} and seen["console"] > 280, seen
+assert seen.keys() == {"console", "json", "query", "ec2", "rest-json", "rest-xml", "smithy-rpc-v2-cbor"} and seen["console"] > 280, seen

@@ -154,7 +154,7 @@ DEVIATIONS = {
 # What is not answered, and how it is refused.
 UNSUPPORTED = "UnsupportedFeatureException"
 REFUSED = {
-    "create-service 4": (UNSUPPORTED, "there are no load balancers"),
+    "create-service 4": ("InvalidParameterException", "nobody made the Classic Load Balancer"),
     "list-services-by-namespace 1": ("NamespaceNotFoundException", "nobody made the namespace"),
     "run-task 2": (UNSUPPORTED, "volumes cannot be encrypted"),
     "start-task 2": ("InvalidParameterException", "as on ECS, only Fargate tasks can have a public IP"),

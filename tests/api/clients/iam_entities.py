@@ -66,8 +66,8 @@ assert iam.update_role_description(RoleName="one", Description="d")["Role"]["Des
 assert iam.create_user(UserName="one", Path="/team/", PermissionsBoundary=READ_ONLY)["User"]["Arn"] == f"{ACCOUNT}:user/team/one"
 assert iam.create_group(GroupName="one")["Group"]["Arn"] == f"{ACCOUNT}:group/one"
 refused("EntityAlreadyExists", iam.create_user, UserName="ONE")
-refused("NoSuchEntity", iam.create_user, UserName="two", PermissionsBoundary="arn:aws:iam::aws:policy/AmazonSQSFullAccess")
-UNKNOWN = "arn:aws:iam::aws:policy/AmazonSQSFullAccess"
+refused("NoSuchEntity", iam.create_user, UserName="two", PermissionsBoundary="arn:aws:iam::aws:policy/AmazonKinesisFullAccess")
+UNKNOWN = "arn:aws:iam::aws:policy/AmazonKinesisFullAccess"
 KINDS = {kind: {f"{kind.title()}Name": "one"} for kind in ("role", "user", "group")}
 for kind, name in KINDS.items():
     for attached in (arn, UNKNOWN):

@@ -20,6 +20,7 @@ clients = {package: client(SERVICES.get(package, package)) for package in {name.
 # Members of the schema that no code reads, and why that is right.
 UNREAD = {
     "asg WaitForTransitioningInstances": "A refresh is cancelled at once, and instances that are draining continue.",
+    "cloudformation IncludeNestedStacks": "A nested stack is checked when its own operation begins.",
     "cloudwatch IncludeLinkedAccounts": "There are no linked accounts.",
     "cloudwatch LabelOptions": "Its time zone is for dynamic labels, which are not expanded.",
     "cloudwatch StrictEntityValidation": "It applies to EntityMetricData, which is rejected.",
@@ -108,7 +109,9 @@ for served, fields in sorted(SCHEMA.items()):
             if fields[wire] not in words and f"{package} {wire}" not in UNREAD:
                 problems.append(f"{served}: {wire} is in the schema, but no code names {fields[wire]}")
         elif row := table.pop((package, operation, wire), None):
-            check(package, model, name, wire, *row)
+            # botocore signs a request for a global endpoint with SigV4a, which needs a native library.
+            if (package, wire) != ("events", "EndpointId"):
+                check(package, model, name, wire, *row)
         # The query protocol handles DryRun itself.
         elif (package, wire) != ("ec2", "DryRun"):
             problems.append(f"{served}: {wire} is dropped silently; add it to the schema or to members.txt")

@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
 use prost_reflect::{
-    DescriptorPool, ExtensionDescriptor, FieldDescriptor, Kind as FieldKind, MessageDescriptor,
-    MethodDescriptor,
+    ExtensionDescriptor, FieldDescriptor, Kind as FieldKind, MessageDescriptor, MethodDescriptor,
 };
+
+use crate::api::descriptors::POOL;
 
 /// An operation of the schema.
 #[derive(Debug)]
@@ -84,8 +84,6 @@ const EXCEPTIONS: &[(&str, &str, Kind)] = &[
     ("traffic", "Session", Kind::Routine),
 ];
 
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time"));
 static SECRET: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("secret"));
 static OPERATIONS: LazyLock<HashMap<String, Operation>> = LazyLock::new(|| {
     let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use berth_proto::DESCRIPTOR_SET;
-use prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
+use prost_reflect::{FieldDescriptor, MessageDescriptor};
+
+use crate::api::descriptors::POOL;
 
 /// Packages that only Berth's own processes call. Their messages have their own limits.
 const INTERNAL: [&str; 4] = ["agent", "blob", "peer", "traffic"];
@@ -84,7 +85,7 @@ pub(super) fn rows() -> impl Iterator<Item = (&'static str, &'static str, &'stat
 
 impl Table {
     fn build() -> Self {
-        let pool = DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
+        let pool = POOL.clone();
         let indexes: BTreeMap<String, usize> =
             pool.all_messages().map(|message| message.full_name().to_owned()).zip(0..).collect();
         let bare = pool.get_extension_by_name("berth.options.v1.bare_list").expect("the schema declares it");

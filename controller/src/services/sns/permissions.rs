@@ -9,7 +9,6 @@ use crate::api::authorization::{Operations, Resource, declare};
 pub(super) fn declare(operations: &mut Operations) {
     operations.prefix("sns");
     operations.any_resource(&["ListTopics", "ListSubscriptions"]);
-    operations.any_caller(&["ConfirmSubscription"]);
     declare!(operations, CreateTopicRequest, |request, needs| {
         let new = topic(&topic_arn(needs.view.scope(), request.name()), needs.view);
         needs.request_tags(request.tags.iter().map(|tag| (tag.key(), tag.value())));

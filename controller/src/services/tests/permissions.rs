@@ -34,6 +34,7 @@ const NOT_DENIED: &[(&str, &str)] = &[
     ("DescribeAccessMode", "every user should know whether the cluster is strict"),
     ("AssumeRoleWithWebIdentity", "the token in the request is the credential"),
     ("JoinHost", "the join token in the request is the credential"),
+    ("ConfirmSubscription", "the token in the request is the credential"),
 ];
 
 fn methods() -> Vec<(String, MethodDescriptor)> {

@@ -6,10 +6,10 @@ use super::*;
 use crate::command::{Command, Outcome};
 use crate::core::id::InstanceId;
 use crate::ec2::network::{Addressing, Membership, Place, VPC_CAPABILITY};
-use crate::ec2::view::fleet::{Fleet, News, merge};
 use crate::ec2::vpc::{Association, Kind, Resource};
 use crate::ecs::command::StartTasks;
 use crate::fixture::{self, Machine};
+use crate::task_network::view::{Fleet, News, merge};
 
 /// Two hosts in 192.168.0.0/24, an old one, and VPCs with one subnet each.
 fn machine() -> Machine {

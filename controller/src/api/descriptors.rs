@@ -1,0 +1,10 @@
+//! The descriptors of the API's schema. They take several MiB, so they are decoded once.
+
+use std::sync::LazyLock;
+
+use berth_proto::DESCRIPTOR_SET;
+use prost_reflect::DescriptorPool;
+
+/// Clones share its contents.
+pub(crate) static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time"));
