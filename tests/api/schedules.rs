@@ -33,7 +33,7 @@ async fn no_fire_time_is_lost_or_run_twice_when_the_leader_is_killed() {
     fleet.register_image("tick", "sim/exit:0").await.unwrap();
     let create =
         ["schedule", "create", "tick", "-t", "tick", "--overlap", "allow", "--cron", "* * * * * ? *"];
-    let create = [&create[..], &["--", "<aws.scheduler.scheduled-time>"]].concat();
+    let create = [&create[..], &["--replace", "--", "<aws.scheduler.scheduled-time>"]].concat();
     until("the schedule exists", DEADLINE, async || fleet.berth(&create).await).await;
     let before = until("some runs have succeeded", DEADLINE, async || succeeded_after(&fleet, 2).await).await;
     fleet.kill(Member::Controller(fleet.leader().await));

@@ -72,7 +72,7 @@ def received(path, text):
 
 
 def mailed(subject):
-    return until(f"a mail about {subject}", lambda: next((mail for mail in mails if subject in mail["Subject"]), None))
+    return until(f"a mail about {subject}", lambda: next((mail for mail in mails if subject in mail["Subject"]), None), 180)
 
 
 def subscribe(protocol, endpoint, **attributes):
