@@ -153,7 +153,7 @@ async fn an_idle_cluster_takes_little_memory() {
         return;
     }
     let fleet = Fleet::builder().controllers(1).agents(1).start().await;
-    for (member, most) in [(Member::Controller(0), 72), (Member::Agent(0), 16)] {
+    for (member, most) in [(Member::Controller(0), 52), (Member::Agent(0), 16)] {
         let mib = fleet.memory_kib(member).expect("it runs") / 1024;
         assert!(mib < most, "{member:?} takes {mib} MiB");
     }
