@@ -87,11 +87,12 @@ fn listeners(encoder: &mut DescriptorEncoder<'_>, routes: &Routes) -> fmt::Resul
 }
 
 fn targets(encoder: &mut DescriptorEncoder<'_>, routes: &Routes) -> fmt::Result {
-    let all = || routes.groups.iter().map(|(arn, group)| (of_group(arn), group.targets.iter()));
+    let all = || routes.groups.iter().map(|(arn, group)| (of_group(arn), group.targets()));
     family(encoder, TARGETS, all().map(|(labels, targets)| (labels, targets.len() as u64)))?;
-    let healthy = all().map(|(labels, targets)| (labels, targets.filter(|it| it.is_well()).count() as u64));
+    let healthy =
+        all().map(|(labels, targets)| (labels, targets.iter().filter(|it| it.is_well()).count() as u64));
     family(encoder, HEALTHY, healthy)?;
-    let active = all().map(|(labels, targets)| (labels, targets.map(|it| it.requests() as u64).sum()));
+    let active = all().map(|(labels, targets)| (labels, targets.iter().map(|it| it.requests() as u64).sum()));
     family(encoder, IN_FLIGHT, active)
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::balancing::group::Group;
 use crate::balancing::routes::{Place, Routes};
+use crate::balancing::signal::Signal;
 use crate::balancing::target::{Target, Way};
 use crate::control::log_delivery::Lines;
 use crate::health::check;
@@ -87,13 +88,17 @@ impl Traffic {
         let before = self.routes();
         self.0.passage.set(table.passage.as_ref());
         let mut known: BTreeMap<(&str, SocketAddr), &Arc<Target>> = BTreeMap::new();
-        for target in before.groups.values().flat_map(|group| &group.targets) {
+        let previous: Vec<_> = before.groups.values().map(|group| group.targets()).collect();
+        for target in previous.iter().flat_map(|targets| targets.iter()) {
             known.insert((&target.group, target.address), target);
         }
         let mut groups = BTreeMap::new();
         for group in &table.target_groups {
             let addresses = group.targets.iter().filter_map(|text| text.parse::<SocketAddr>().ok());
             let check = group.health_check.clone().unwrap_or_default();
+            let old = before.groups.get(&group.arn).map(AsRef::as_ref);
+            let fresh = || Arc::new(Signal::new(Arc::clone(&self.0.news)));
+            let signal = old.map_or_else(fresh, |old| Arc::clone(&old.signal));
             let targets = addresses.map(|address| {
                 let key = (group.arn.as_str(), address);
                 let host = group.hosts.get(&address.to_string()).and_then(|host| host.parse().ok());
@@ -110,17 +115,13 @@ impl Traffic {
                             None if group.is_secure => Way::Secure,
                             None => Way::Plain,
                         };
-                        self.begin(group, address, (check.clone(), way), &table.cookie_key)
+                        self.begin(group, address, (check.clone(), way), (&table.cookie_key, &signal))
                     }
                 }
             });
             let cookie = cookie::text(&table.cookie_key, &[&group.arn]);
-            let now = Group::new(
-                (group, &table.zone),
-                targets.collect(),
-                cookie,
-                before.groups.get(&group.arn).map(AsRef::as_ref),
-            );
+            let now = Group::new(group, cookie, Arc::clone(&signal), old);
+            now.set_targets(targets.collect(), group, &table.zone);
             groups.insert(group.arn.clone(), Arc::new(now));
         }
         let routes = Routes::new(table, groups, &before);
@@ -146,7 +147,7 @@ impl Traffic {
     pub(crate) fn report(&self) -> Vec<wire::TargetReport> {
         let mut leaving = self.0.leaving.lock();
         let routes = self.routes();
-        let present = routes.groups.values().flat_map(|group| &group.targets);
+        let present = routes.groups.values().flat_map(|group| group.targets().to_vec());
         // Of those that nobody checks it counts whether they have requests once they have left.
         let present = present.filter(|target| target.judge.is_none());
         let mut reports: Vec<wire::TargetReport> = present.map(|target| target.report()).collect();
@@ -246,11 +247,11 @@ impl Traffic {
         group: &wire::TargetGroup,
         address: SocketAddr,
         check: (wire::HealthCheck, Way),
-        key: &[u8],
+        (key, signal): (&[u8], &Arc<Signal>),
     ) -> Arc<Target> {
-        let (scope, news) = (self.0.shutdown.child(), Arc::clone(&self.0.news));
+        let (scope, signal) = (self.0.shutdown.child(), Arc::clone(signal));
         let cookie = cookie::text(key, &[&group.arn, &address.to_string()]);
-        let target = Arc::new(Target::new(&group.arn, address, check, cookie, scope, news));
+        let target = Arc::new(Target::new(&group.arn, address, check, cookie, scope, signal));
         target.expects_proxy_header.store(group.tells_client, Ordering::Relaxed);
         let is_asked = target.judge.is_none();
         let (checked, token) = (Arc::clone(&target), target.scope.token().clone());

@@ -9,10 +9,10 @@ use std::time::Duration;
 use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1::{HealthCheck, TargetHealth, TargetReport};
 use parking_lot::RwLock;
-use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
+use crate::balancing::signal::Signal;
 use crate::health::outlier::Judge;
 use crate::http::pool::Pool;
 use crate::http::upstream::Connection;
@@ -37,8 +37,7 @@ pub(crate) struct Target {
     pub(crate) expects_proxy_header: AtomicBool,
     /// Ends its health checks.
     pub(crate) scope: Shutdown,
-    /// Rings when there is something to report.
-    news: Arc<Notify>,
+    signal: Arc<Signal>,
 }
 
 /// How a target is reached.
@@ -72,9 +71,9 @@ impl Target {
         (check, way): (HealthCheck, Way),
         cookie: String,
         scope: Shutdown,
-        news: Arc<Notify>,
+        signal: Arc<Signal>,
     ) -> Self {
-        let judge = (check.interval_ms == 0).then(Judge::default);
+        let judge = (check.interval_ms == 0).then(|| Judge::new(Arc::clone(&signal)));
         let health = if judge.is_some() { TargetHealth::Healthy } else { TargetHealth::Initial };
         let state = State { health, since: Instant::now(), detail: String::new() };
         Self {
@@ -90,22 +89,30 @@ impl Target {
             pool: Pool::default(),
             expects_proxy_header: AtomicBool::new(false),
             scope,
-            news,
+            signal,
         }
     }
 
-    pub(crate) fn health(&self) -> TargetHealth {
-        self.state.read().health
-    }
-
     pub(crate) fn is_well(&self) -> bool {
-        self.health() == TargetHealth::Healthy && !self.judge.as_ref().is_some_and(Judge::is_out)
+        self.healthy_since().is_some() && self.ejected_until().is_none()
     }
 
-    /// How long it has been healthy.
-    pub(crate) fn well_for(&self) -> Duration {
+    /// When it became healthy, if it is.
+    pub(crate) fn healthy_since(&self) -> Option<Instant> {
         let state = self.state.read();
-        if state.health == TargetHealth::Healthy { state.since.elapsed() } else { Duration::ZERO }
+        (state.health == TargetHealth::Healthy).then_some(state.since)
+    }
+
+    /// When its ejection ends, if it is ejected.
+    pub(crate) fn ejected_until(&self) -> Option<Instant> {
+        self.judge.as_ref()?.out_until()
+    }
+
+    /// Records whether it accepted a new connection.
+    pub(crate) fn note_connection(&self, is_accepted: bool) {
+        if let Some(judge) = self.judge.as_ref().filter(|_| !is_accepted) {
+            judge.note(false);
+        }
     }
 
     pub(crate) fn set_health(&self, health: TargetHealth, detail: String) {
@@ -113,7 +120,8 @@ impl Target {
         state.detail = detail;
         if state.health != health {
             (state.health, state.since) = (health, Instant::now());
-            self.news.notify_one();
+            self.signal.invalidate();
+            self.signal.report();
         }
     }
 
@@ -210,7 +218,7 @@ impl Drop for Busy {
     fn drop(&mut self) {
         let was_last = self.0.requests.fetch_sub(1, Ordering::SeqCst) == 1;
         if was_last && self.0.has_left() {
-            self.0.news.notify_one();
+            self.0.signal.report();
         }
     }
 }

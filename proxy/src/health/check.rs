@@ -183,7 +183,7 @@ mod tests {
         let probe =
             || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(String::new()) });
         timeout(Duration::from_secs(seconds), schedule(&target, probe)).await.unwrap_err();
-        target.health()
+        target.report().health()
     }
 
     #[tokio::test(start_paused = true)]

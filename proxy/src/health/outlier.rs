@@ -3,10 +3,14 @@
 //! One that fails so often in a row is left out for a while, and for longer each time. Source of the numbers: ECS developer guide, "Service Connect
 //! proxy".
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::balancing::signal::Signal;
 
 /// Failures in a row, and within which time.
 const FAILURES: u32 = 5;
@@ -17,7 +21,12 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// What is known of one target.
 #[derive(Debug, Default)]
-pub(crate) struct Judge(Mutex<Record>);
+pub(crate) struct Judge {
+    record: Mutex<Record>,
+    /// Whether the record has a failure or an ejection. Without one, a success takes no lock.
+    is_suspect: AtomicBool,
+    signal: Arc<Signal>,
+}
 
 #[derive(Debug, Default)]
 struct Record {
@@ -30,17 +39,26 @@ struct Record {
 // === impl Judge ===
 
 impl Judge {
+    pub(crate) fn new(signal: Arc<Signal>) -> Self {
+        Self { record: Mutex::default(), is_suspect: AtomicBool::new(false), signal }
+    }
+
     /// It answered, or it did not.
     pub(crate) fn note(&self, is_good: bool) {
-        let (mut record, now) = (self.0.lock(), Instant::now());
+        if is_good && !self.is_suspect.load(Ordering::Relaxed) {
+            return;
+        }
+        let (mut record, now) = (self.record.lock(), Instant::now());
         if is_good {
             record.failures = 0;
             // One that has been well for as long as it was out begins anew.
             if record.out_until.is_some_and(|until| now.saturating_duration_since(until) >= record.pause) {
                 (record.pause, record.out_until) = (Duration::ZERO, None);
             }
+            self.is_suspect.store(record.out_until.is_some(), Ordering::Relaxed);
             return;
         }
+        self.is_suspect.store(true, Ordering::Relaxed);
         if record.failures == 0 || record.first.is_none_or(|first| now - first > WINDOW) {
             (record.failures, record.first) = (0, Some(now));
         }
@@ -49,12 +67,13 @@ impl Judge {
             record.failures = 0;
             record.pause = (record.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
             record.out_until = Some(now + record.pause);
+            self.signal.invalidate();
         }
     }
 
-    /// Whether it gets nothing for now.
-    pub(crate) fn is_out(&self) -> bool {
-        self.0.lock().out_until.is_some_and(|until| Instant::now() < until)
+    /// When its ejection ends, if it is ejected.
+    pub(crate) fn out_until(&self) -> Option<Instant> {
+        self.record.lock().out_until.filter(|until| Instant::now() < *until)
     }
 }
 
@@ -74,21 +93,21 @@ mod tests {
         fail(&judge, 4);
         judge.note(true);
         fail(&judge, 4);
-        assert!(!judge.is_out(), "it answered in between");
+        assert!(judge.out_until().is_none(), "it answered in between");
         fail(&judge, 1);
         for seconds in [30, 60, 120, 240, 300, 300] {
-            assert!(judge.is_out());
+            assert!(judge.out_until().is_some());
             advance(Duration::from_secs(seconds - 1)).await;
-            assert!(judge.is_out(), "{seconds} s");
+            assert!(judge.out_until().is_some(), "{seconds} s");
             advance(Duration::from_secs(1)).await;
-            assert!(!judge.is_out(), "{seconds} s");
+            assert!(judge.out_until().is_none(), "{seconds} s");
             fail(&judge, 5);
         }
         advance(LONGEST_PAUSE * 2).await;
         judge.note(true);
         fail(&judge, 5);
         advance(FIRST_PAUSE).await;
-        assert!(!judge.is_out(), "it had been well for long");
+        assert!(judge.out_until().is_none(), "it had been well for long");
     }
 
     #[tokio::test(start_paused = true)]
@@ -98,6 +117,6 @@ mod tests {
             judge.note(false);
             advance(Duration::from_secs(10)).await;
         }
-        assert!(!judge.is_out());
+        assert!(judge.out_until().is_none());
     }
 }

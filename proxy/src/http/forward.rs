@@ -122,7 +122,7 @@ async fn forward(
         if known.is_some() && tried.is_empty() {
             group.tally.asked();
         }
-        let target = known.or_else(|| group.next(&tried, traffic.entropy())).ok_or(fault)?;
+        let target = &known.or_else(|| group.next(&tried, traffic.entropy())).ok_or(fault)?;
         // It has left since the table was looked at: there is another one.
         let Some(busy) = target.begin() else { continue };
         let can_repeat = head.method.is_idempotent() && body.is_end_stream();
@@ -286,16 +286,14 @@ impl Forward {
 
 impl Group {
     /// The target that a client had, if it is still well.
-    fn known(&self, headers: &HeaderMap) -> Option<&Arc<Target>> {
+    fn known(&self, headers: &HeaderMap) -> Option<Arc<Target>> {
         let stickiness = self.stickiness.as_ref()?;
         let name = if stickiness.cookie.is_empty() { cookie::TARGET } else { cookie::APPLICATION };
         // The cookie of the application ends the session when it goes.
         if !stickiness.cookie.is_empty() && cookie::sent(headers, &stickiness.cookie).next().is_none() {
             return None;
         }
-        let had =
-            |target: &&Arc<Target>| cookie::sent(headers, name).any(|said| said == target.cookie.as_bytes());
-        self.targets.iter().find(had).filter(|target| target.is_well())
+        cookie::sent(headers, name).find_map(|cookie| self.with_cookie(cookie))
     }
 }
 

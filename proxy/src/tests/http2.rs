@@ -89,7 +89,7 @@ async fn a_cleartext_client_is_served_until_it_stops_reading() {
     let request = Request::get("http://shop/large").body(Empty::<Bytes>::new()).unwrap();
     let response = sender.send_request(request).await.unwrap();
     assert_eq!(response.status(), 200);
-    until(|| traffic.routes().groups[GROUP].targets[0].requests() == 0).await;
+    until(|| traffic.routes().groups[GROUP].targets()[0].requests() == 0).await;
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tracing::{debug, warn};
 
+use crate::balancing::target::Target;
 use crate::limits;
 use crate::traffic::Traffic;
 use crate::transport::keepalive::{Activity, Idle};
@@ -126,8 +127,8 @@ async fn known(traffic: &Traffic, name: SocketAddr) -> io::Result<SocketAddr> {
     let began = Instant::now();
     loop {
         let routes = traffic.routes();
-        let mut targets = routes.groups.values().flat_map(|group| &group.targets);
-        if targets.any(|target| target.address == name && target.way.host().is_some()) {
+        let is_it = |target: &Arc<Target>| target.address == name && target.way.host().is_some();
+        if routes.groups.values().any(|group| group.targets().iter().any(is_it)) {
             return Ok(name);
         }
         if began.elapsed() > NEWS {

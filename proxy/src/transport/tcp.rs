@@ -14,14 +14,12 @@ use berth_process::entropy::Entropy;
 use berth_proto::traffic::v1::Protocol;
 use http::HeaderMap;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
-use crate::balancing::group::Group;
 use crate::balancing::routes::Listener;
 use crate::balancing::target::{Busy, Target, Way};
 use crate::http::rule::Action;
@@ -121,8 +119,9 @@ async fn connect(
                 connected.and_then(|stream| Socket::new(stream, unreachable)).map(Outward::Plain)
             }
         };
-        if let Some(judge) = &target.judge {
-            judge.note(connected.is_ok());
+        match &target.judge {
+            Some(judge) => judge.note(connected.is_ok()),
+            None => target.note_connection(connected.is_ok()),
         }
         let mut stream = match connected {
             Ok(Outward::Plain(stream)) => stream,
@@ -161,7 +160,7 @@ pub(crate) fn choose(
     let group = forward.group(&HeaderMap::new(), entropy)?;
     let known = group.stickiness.as_ref().and_then(|_| group.of_client(client, tried));
     let target = known.or_else(|| group.next(tried, entropy))?;
-    Some((Arc::clone(target), group.tells_client))
+    Some((target, group.tells_client))
 }
 
 async fn splice(mut client: Socket, mut target: Socket, mut idle: Idle) -> io::Result<()> {
@@ -207,17 +206,5 @@ impl<E: End> AsyncWrite for Side<'_, E> {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.0.lock()).poll_shutdown(context)
-    }
-}
-
-// === impl Group ===
-
-impl Group {
-    /// The target of a client's address: the same one as long as it is there and well, whoever else comes and goes.
-    fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
-        let fitting = self.targets.iter().filter(|one| one.is_well() && !but.contains(&one.address));
-        fitting.max_by_key(|target| {
-            digest(&SHA256, format!("{client} {}", target.address).as_bytes()).as_ref().to_vec()
-        })
     }
 }

@@ -1,0 +1,123 @@
+//! The targets of a group that may get requests, precomputed so that choosing one takes constant time.
+//!
+//! The lists are rebuilt by the first request after a target's health has changed, or after an ejection or a slow start has ended.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::balancing::target::Target;
+
+/// Client addresses are hashed into this many slots, and each slot belongs to one target.
+const SLOTS: u64 = 16_384;
+
+/// All targets of a group.
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    pub(super) all: Arc<[Arc<Target>]>,
+    /// The addresses in this proxy's zone.
+    near: BTreeSet<SocketAddr>,
+    by_cookie: HashMap<Box<[u8]>, Arc<Target>>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Candidates {
+    pub(super) members: Arc<Members>,
+    pub(super) healthy: Vec<Arc<Target>>,
+    /// Healthy, and in this proxy's zone.
+    pub(super) near: Vec<Arc<Target>>,
+    /// Healthy, and past their slow start. Empty without slow start.
+    pub(super) warm: Vec<Arc<Target>>,
+    /// The number of health changes that the lists include.
+    version: u64,
+    expires: Option<Instant>,
+    /// One more than the index in `healthy` of each slot's target; 0 until a client of the slot has connected.
+    slots: OnceLock<Box<[AtomicU32]>>,
+}
+
+// === impl Members ===
+
+impl Members {
+    pub(super) fn new(all: Vec<Arc<Target>>, near: BTreeSet<SocketAddr>, is_sticky: bool) -> Self {
+        let sticky = all.iter().filter(|_| is_sticky);
+        let by_cookie = sticky.map(|target| (target.cookie.as_bytes().into(), Arc::clone(target))).collect();
+        Self { all: all.into(), near, by_cookie }
+    }
+
+    pub(super) fn with_cookie(&self, cookie: &[u8]) -> Option<&Arc<Target>> {
+        self.by_cookie.get(cookie)
+    }
+}
+
+// === impl Candidates ===
+
+impl Candidates {
+    /// `version` must have been read before this call, so that a concurrent change is not lost.
+    pub(super) fn new(members: Arc<Members>, version: u64, slow_start: Duration) -> Self {
+        let (mut made, now) = (Self { version, ..Self::default() }, Instant::now());
+        let mut ends = Vec::new();
+        for target in members.all.iter() {
+            if let Some(until) = target.ejected_until() {
+                ends.push(until);
+                continue;
+            }
+            let Some(since) = target.healthy_since() else { continue };
+            made.healthy.push(Arc::clone(target));
+            if members.near.contains(&target.address) {
+                made.near.push(Arc::clone(target));
+            }
+            if since + slow_start > now && !slow_start.is_zero() {
+                ends.push(since + slow_start);
+            } else if !slow_start.is_zero() {
+                made.warm.push(Arc::clone(target));
+            }
+        }
+        Self { members, expires: ends.into_iter().min(), ..made }
+    }
+
+    pub(super) fn is_current(&self, version: u64) -> bool {
+        self.version == version && self.expires.is_none_or(|at| Instant::now() < at)
+    }
+
+    /// The target of a client's address, by rendezvous hashing of its slot. All proxies choose the same one, and it changes only when that
+    /// target leaves or a new target wins the slot. Only a retry and a slot's first client look at every target.
+    pub(super) fn of_client(&self, client: IpAddr, but: &[SocketAddr]) -> Option<&Arc<Target>> {
+        let slot = mix(number(client)) % SLOTS;
+        let winner = || {
+            let left = self.healthy.iter().enumerate().filter(|(_, target)| !but.contains(&target.address));
+            let score = |at: SocketAddr| mix(mix(number(at.ip()) << 16 | u64::from(at.port())) ^ slot);
+            left.max_by_key(|(_, target)| score(target.address)).map(|(index, _)| index)
+        };
+        if !but.is_empty() {
+            return self.healthy.get(winner()?);
+        }
+        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| AtomicU32::new(0)).collect());
+        let cached = &slots[slot as usize];
+        let index = (cached.load(Ordering::Relaxed) as usize).checked_sub(1).or_else(|| {
+            let index = winner()?;
+            cached.store(u32::try_from(index + 1).ok()?, Ordering::Relaxed);
+            Some(index)
+        });
+        self.healthy.get(index?)
+    }
+}
+
+fn number(address: IpAddr) -> u64 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => mix((address.to_bits() >> 64) as u64) ^ address.to_bits() as u64,
+    }
+}
+
+/// The output function of SplitMix64. It must never change: proxies of different versions have to agree on a client's target.
+const fn mix(value: u64) -> u64 {
+    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}

@@ -1,0 +1,156 @@
+//! Which target each algorithm chooses.
+
+use std::collections::BTreeMap;
+
+use berth_process::shutdown::Shutdown;
+use tokio::time::advance;
+use wire::TargetHealth;
+
+use super::*;
+use crate::balancing::target::Way;
+
+/// A group whose targets are named by their ports, from 1. With `interval_ms` 0 they are healthy, otherwise initial.
+fn group(told: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
+    let (shutdown, signal) = (Shutdown::new(), Arc::<Signal>::default());
+    let target = |port: u16| {
+        let address = SocketAddr::from(([127, 0, 0, 1], port));
+        let check = (wire::HealthCheck { interval_ms, ..wire::HealthCheck::default() }, Way::Plain);
+        Arc::new(Target::new("g", address, check, port.to_string(), shutdown.child(), Arc::clone(&signal)))
+    };
+    let group = Group::new(told, String::new(), Arc::clone(&signal), None);
+    group.set_targets((1..=count).map(target).collect(), told, "a");
+    group
+}
+
+fn counts(group: &Group, requests: usize) -> BTreeMap<u16, usize> {
+    let (entropy, mut counts) = (Entropy::seeded(7), BTreeMap::new());
+    for _ in 0..requests {
+        *counts.entry(group.next(&[], &entropy).expect("a target").address.port()).or_default() += 1;
+    }
+    counts
+}
+
+/// How many requests each of three targets gets. The first has a request in progress.
+fn drawn(told: &wire::TargetGroup, healthy: &[u16], requests: usize) -> BTreeMap<u16, usize> {
+    let group = group(told, 3, 1);
+    for target in group.targets().iter() {
+        let is_healthy = healthy.contains(&target.address.port());
+        let health = if is_healthy { TargetHealth::Healthy } else { TargetHealth::Unhealthy };
+        target.set_health(health, String::new());
+    }
+    let _busy = group.targets()[0].begin().expect("it is registered");
+    counts(&group, requests)
+}
+
+fn told(algorithm: Algorithm) -> wire::TargetGroup {
+    wire::TargetGroup { algorithm: algorithm.into(), ..wire::TargetGroup::default() }
+}
+
+#[test]
+fn the_healthy_ones_take_turns_and_where_too_few_are_all_do() {
+    let robin = told(Algorithm::RoundRobin);
+    assert_eq!(drawn(&robin, &[1, 3], 10), BTreeMap::from([(1, 5), (3, 5)]));
+    assert_eq!(drawn(&robin, &[], 9), BTreeMap::from([(1, 3), (2, 3), (3, 3)]));
+    let two = wire::TargetGroup { least_healthy: 2, ..robin.clone() };
+    assert_eq!(drawn(&two, &[1], 9).len(), 3);
+    let half = wire::TargetGroup { least_healthy_percent: 50, ..robin };
+    assert_eq!((drawn(&half, &[1], 9).len(), drawn(&half, &[1, 2], 9).len()), (3, 2));
+}
+
+#[test]
+fn who_has_the_fewest_requests_gets_the_next() {
+    let least = told(Algorithm::LeastOutstandingRequests);
+    assert_eq!(drawn(&least, &[1, 2, 3], 10), BTreeMap::from([(2, 5), (3, 5)]));
+}
+
+#[test]
+fn two_choices_avoid_the_busy_target_of_a_large_group() {
+    let group = group(&told(Algorithm::LeastOutstandingRequests), 100, 0);
+    let _busy = group.targets()[0].begin();
+    let counts = counts(&group, 2_000);
+    assert!(counts.get(&1).is_none_or(|count| *count <= 2), "{counts:?}");
+    assert!((2..=100).all(|port| (20..25).contains(&counts[&port])), "{counts:?}");
+}
+
+#[test]
+fn who_is_near_comes_first_until_it_has_too_much() {
+    let zones = [(1, "a"), (2, "b"), (3, "a")].map(|(port, zone)| (format!("127.0.0.1:{port}"), zone.into()));
+    let group =
+        group(&wire::TargetGroup { zones: zones.into(), ..told(Algorithm::LeastOutstandingRequests) }, 3, 0);
+    let entropy = Entropy::seeded(7);
+    let mut busy = Vec::new();
+    let mut counts = BTreeMap::<u16, usize>::new();
+    for _ in 0..60 {
+        let next = group.next(&[], &entropy).expect("somebody");
+        *counts.entry(next.address.port()).or_default() += 1;
+        busy.push(next.begin());
+    }
+    assert!(counts[&1].abs_diff(counts[&3]) < 2 && counts[&1] > 2 * counts[&2], "{counts:?}");
+    assert!(counts[&2] > 3, "they have too much at some point: {counts:?}");
+    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    busy.clear();
+    assert_eq!(group.next(&[], &entropy).expect("somebody").address.port(), 3, "the other one is left out");
+}
+
+#[test]
+fn by_chance_everybody_gets_about_as_much() {
+    let counts = drawn(&told(Algorithm::Random), &[1, 2, 3], 3_000);
+    assert!(counts.len() == 3 && counts.values().all(|count| (850..1_150).contains(count)), "{counts:?}");
+}
+
+#[test]
+fn a_retry_gets_a_target_that_was_not_tried() {
+    for algorithm in [Algorithm::RoundRobin, Algorithm::LeastOutstandingRequests, Algorithm::Random] {
+        for size in [3, 12] {
+            let (group, entropy) = (group(&told(algorithm), size, 0), Entropy::seeded(7));
+            let mut tried = Vec::new();
+            while let Some(target) = group.next(&tried, &entropy) {
+                assert!(!tried.contains(&target.address), "{algorithm:?}");
+                tried.push(target.address);
+            }
+            assert_eq!(tried.len(), usize::from(size), "{algorithm:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ejected_target_returns_without_any_other_change() {
+    let group = group(&told(Algorithm::RoundRobin), 2, 0);
+    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    assert_eq!(counts(&group, 4), BTreeMap::from([(2, 4)]));
+    advance(Duration::from_secs(30)).await;
+    assert_eq!(counts(&group, 4), BTreeMap::from([(1, 2), (2, 2)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_start_raises_the_share_of_a_new_target() {
+    let group = group(&wire::TargetGroup { slow_start_s: 100, ..told(Algorithm::RoundRobin) }, 2, 1);
+    group.targets()[0].set_health(TargetHealth::Healthy, String::new());
+    assert_eq!(counts(&group, 2), BTreeMap::from([(1, 2)]));
+    advance(Duration::from_secs(100)).await;
+    group.targets()[1].set_health(TargetHealth::Healthy, String::new());
+    for (seconds, expected) in [(20, 70..130), (80, 500..501)] {
+        advance(Duration::from_secs(seconds)).await;
+        let share = counts(&group, 1_000)[&2];
+        assert!(expected.contains(&share), "{share}");
+    }
+}
+
+#[test]
+fn sticky_clients_move_only_when_their_target_fails() {
+    let sticky =
+        wire::TargetGroup { stickiness: Some(wire::Stickiness::default()), ..told(Algorithm::RoundRobin) };
+    let group = group(&sticky, 10, 0);
+    let ports = || -> Vec<u16> {
+        let of =
+            |client: u32| group.of_client(IpAddr::from(client.to_be_bytes()), &[]).unwrap().address.port();
+        (0..1_000).map(of).collect()
+    };
+    let before = ports();
+    assert_eq!(before, ports());
+    assert!((1..=10).all(|port| (60..140).contains(&before.iter().filter(|it| **it == port).count())));
+    assert_eq!(group.with_cookie(b"1").map(|target| target.address.port()), Some(1));
+    (0..5).for_each(|_| group.targets()[0].note_connection(false));
+    assert!(before.iter().zip(ports()).all(|(before, now)| (*before == now) == (*before != 1)));
+    assert!(group.with_cookie(b"1").is_none() && group.with_cookie(b"11").is_none());
+}
