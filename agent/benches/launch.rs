@@ -134,6 +134,7 @@ async fn main() {
         files: None,
         pauses,
         network: None,
+        simulated_network: None,
         names: None,
         controllers: Arc::default(),
         logs: None,

@@ -35,7 +35,7 @@ use crate::ledger::{self, Ledger, Store};
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
 use crate::names::Names;
-use crate::network::Network;
+use crate::network::{Network, SimulatedNetwork};
 use crate::pause::Pauses;
 use crate::presence::Presence;
 use crate::pull;
@@ -75,6 +75,10 @@ pub struct Options {
     pub report_delay: Duration,
     /// Whether it is looked what containers use.
     pub watches_usage: bool,
+    /// How long the first sample waits. Simulated instances start together, and real ones do not sample in step.
+    pub usage_delay: Duration,
+    /// What replaces the task network and the resolver on a simulated instance.
+    pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// When things are cleaned up.
     pub cleanup: cleanup::Options,
     /// The agent's data directory and the engine's address, unless containers are simulated.
@@ -261,6 +265,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         files: files.clone(),
         pauses: pauses.clone(),
         network: network.clone(),
+        simulated_network: options.simulated_network.clone(),
         names: names.clone(),
         controllers: controllers.clone(),
         logs: logs.clone(),
@@ -305,7 +310,11 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
     let usage = Arc::<Usage>::default();
     let watcher = Watcher::new(usage.clone(), handle.clone(), runtime.clone(), pauses.clone(), clock.clone());
     if options.watches_usage {
-        shutdown.spawn("usage", OnError::Shutdown, watcher.run(shutdown.token().clone()));
+        let (delay, token) = (options.usage_delay, shutdown.token().clone());
+        shutdown.spawn("usage", OnError::Shutdown, async move {
+            token.run_until_cancelled(tokio::time::sleep(delay)).await;
+            watcher.run(token).await
+        });
     }
     let cleanup_parts = cleanup::Parts {
         runtime: runtime.clone(),
@@ -341,6 +350,7 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         asked: controllers,
         outbox,
         network: network.clone(),
+        simulated_network: options.simulated_network,
         names,
         address: options.address,
         runtime,
@@ -400,6 +410,8 @@ impl Default for Options {
             resync_period: Some(crate::limits::RESYNC_PERIOD),
             report_delay: Duration::from_millis(20),
             watches_usage: false,
+            usage_delay: Duration::ZERO,
+            simulated_network: None,
             cleanup: cleanup::Options::default(),
             docker: None,
             task_network_dir: None,

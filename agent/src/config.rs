@@ -84,6 +84,10 @@ pub struct Config {
     pub sim_count: usize,
     /// How long a simulated container takes to start.
     pub sim_start_latency_ms: u64,
+    /// Whether simulated instances have a connection each, task addresses, DNS updates and usage samples.
+    pub sim_full: bool,
+    /// The DNS name whose updates they count in their metrics.
+    pub sim_watch: Option<String>,
     /// When an image is pulled.
     pub image_pull_behavior: PullBehavior,
     /// Images that are pulled at a time.
@@ -147,6 +151,8 @@ impl Config {
             (!is_sim && self.data_dir.as_os_str().is_empty(), "data-dir: a directory is required".to_owned()),
             (!is_sim && self.zones.len() > 1, "zone: an instance can be in only one zone".to_owned()),
             (!is_sim && self.sim_count != 1, "sim-count: requires runtime sim".to_owned()),
+            (!is_sim && self.sim_full, "sim-full: requires runtime sim".to_owned()),
+            (!self.sim_full && self.sim_watch.is_some(), "sim-watch: requires sim-full".to_owned()),
             (self.sim_count == 0, "sim-count: must be at least 1".to_owned()),
             (self.launch_concurrency == 0, "launch-concurrency: must be at least 1".to_owned()),
             (self.pull_concurrency == 0, "pull-concurrency: must be at least 1".to_owned()),
@@ -195,8 +201,9 @@ impl Config {
             limits_tasks: self.is_docker_here(),
             deployment: String::new(),
             endpoint_dir: (self.task_endpoint && self.is_docker_here()).then(|| self.data_dir.clone()),
-            // A simulated container uses nothing.
-            watches_usage: self.runtime == RuntimeKind::Docker,
+            watches_usage: self.runtime == RuntimeKind::Docker || self.sim_full,
+            usage_delay: crate::limits::USAGE_PERIOD.mul_f64(number as f64 / self.sim_count.max(1) as f64),
+            simulated_network: None,
             cleanup: cleanup::Options {
                 container_wait: self.container_cleanup_wait.get(),
                 image_interval: self.image_cleanup_interval.get(),
@@ -262,6 +269,8 @@ impl Default for Config {
             docker_config: None,
             sim_count: 1,
             sim_start_latency_ms: 0,
+            sim_full: false,
+            sim_watch: None,
             image_pull_behavior: agent.pull_behavior,
             pull_concurrency: agent.pull_concurrency,
             launch_concurrency: agent.launch_concurrency,

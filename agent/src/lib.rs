@@ -73,8 +73,10 @@ use agent::{MakeRuntime, Setup};
 use channels::Channels;
 use config::{Config, RuntimeKind};
 use definition::Interner;
+use disk::DiskUse;
 use ledger::Store;
 use metrics::Metrics;
+use network::{SimulatedNetwork, WatchedName};
 use presence::Presence;
 use runtime::docker::Docker;
 use runtime::sim::{self, Sim};
@@ -83,6 +85,8 @@ use runtime::sim::{self, Sim};
 const DRAIN: Duration = Duration::from_secs(5);
 /// Simulated agents on one connection, each with a stream of its own. HTTP/2 servers allow 100 or more.
 const AGENTS_PER_CONNECTION: usize = 100;
+/// Empty enough that nothing is cleaned up early.
+const SIMULATED_DISK: DiskUse = DiskUse { total_bytes: 100 << 30, available_bytes: 80 << 30 };
 
 /// Runs the agent, or all the simulated ones, until a signal. Containers keep running after that.
 pub async fn run(config: Config) -> anyhow::Result<()> {
@@ -92,6 +96,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         .context("load the identity")?;
     let mut registry = Registry::default();
     let metrics = Arc::new(Metrics::register(&mut registry));
+    let watched = config.sim_watch.as_ref().map(|name| WatchedName::register(name, &mut registry));
     let readiness = Readiness::new();
     let presence = Presence::new(config.sim_count, readiness.clone());
     let listen = net::bind(config.ops_listen).with_context(|| format!("listen on {}", config.ops_listen))?;
@@ -102,7 +107,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         OnError::Shutdown,
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
-    let start = start_all(&config, credential, &metrics, &presence, &shutdown);
+    let start = start_all(&config, credential, &metrics, watched, &presence, &shutdown);
     // One listener for the whole run: a second one would miss a signal that arrived before it.
     let mut signal = std::pin::pin!(shutdown.wait_for_signal());
     let agents = tokio::select! {
@@ -155,6 +160,7 @@ async fn start_all(
     config: &Config,
     credential: Credential,
     metrics: &Arc<Metrics>,
+    watched: Option<Arc<WatchedName>>,
     presence: &Arc<Presence>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<Vec<agent::Agent>> {
@@ -167,12 +173,17 @@ async fn start_all(
     let mut channels = Arc::new(Channels::new(connector.clone()));
     let mut instances = Vec::new();
     for number in 0..config.sim_count {
-        if number > 0 && number % AGENTS_PER_CONNECTION == 0 {
+        if number > 0 && (config.sim_full || number % AGENTS_PER_CONNECTION == 0) {
             channels = Arc::new(Channels::new(connector.clone()));
         }
         let (store, runtime) = kind(config, &clock, &entropy)?;
+        let simulated_network = config.sim_full.then(|| SimulatedNetwork::new(number, watched.clone()));
         let setup = Setup {
-            options: agent::Options { deployment: deployment.clone(), ..config.options(number) },
+            options: agent::Options {
+                deployment: deployment.clone(),
+                simulated_network,
+                ..config.options(number)
+            },
             store,
             runtime,
             channels: channels.clone(),
@@ -206,7 +217,9 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
         }
         RuntimeKind::Sim => {
             let start_latency = Duration::from_millis(config.sim_start_latency_ms);
-            let options = sim::Options { start_latency, ..sim::Options::default() };
+            // Without a disk there are no samples of the host.
+            let disk = config.sim_full.then_some(SIMULATED_DISK);
+            let options = sim::Options { start_latency, disk, ..sim::Options::default() };
             let entropy = entropy.clone();
             let runtime: MakeRuntime = Box::new(move |_| Arc::new(Sim::new(options, clock, entropy)));
             Ok((Box::new(ledger::memory::Forgetful), runtime))

@@ -48,12 +48,14 @@ mod lock;
 pub(crate) mod namespace;
 mod plan;
 mod pool;
+mod simulated;
 mod tunnel;
 mod virtual_ip;
 mod vpc;
 
 pub use attach::Attached;
 pub(crate) use kernel::{INSIDE, OVERLAY_PORT};
+pub use simulated::{SimulatedNetwork, WatchedName};
 pub(crate) use tunnel::PORT as TUNNEL_PORT;
 
 use fleet::Fleet;

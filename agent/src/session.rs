@@ -34,7 +34,7 @@ use crate::ledger::{self, Ledger};
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::names::Names;
-use crate::network::Network;
+use crate::network::{Network, SimulatedNetwork};
 use crate::presence::Presence;
 use crate::report::Outbox;
 use crate::runtime::Runtime;
@@ -74,6 +74,8 @@ pub struct Parts {
     pub asked: Arc<Controllers>,
     /// What gives tasks addresses of their own, where that is possible.
     pub network: Option<Arc<Network>>,
+    /// What replaces the task network and the resolver on a simulated instance.
+    pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// What answers tasks that ask for names, where that is possible.
     pub names: Option<Arc<Names>>,
     /// Where other hosts reach this one; none: where it is seen from, by the controllers.
@@ -200,7 +202,8 @@ impl Session {
         let (sender, receiver) = mpsc::channel::<Box<wire::AgentMessage>>(limits::OUTBOUND);
         let outbound = ReceiverStream::new(receiver).map(|message| *message);
         self.parts.outbox.begin_session();
-        let hello = self.hello(controller).await;
+        let mut hello = self.hello(controller).await;
+        self.parts.simulated_network.iter().for_each(|network| network.complete(&mut hello));
         if sender.try_send(Box::new(wire::AgentMessage { message: Some(Up::Hello(hello)) })).is_err() {
             return Err(Error::Stuck);
         }

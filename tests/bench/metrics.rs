@@ -29,7 +29,7 @@ pub(crate) async fn measure() {
 /// What a controller uses of a core, in percent, and of memory.
 async fn with(image: &str) -> Result<(f64, u64)> {
     let builder = Fleet::builder().controllers(1).agents(1).simulated();
-    let fleet = builder.agent_flag(&format!("--sim-count {INSTANCES}")).start().await;
+    let fleet = builder.agent_flag(&format!("--sim-full --sim-count {INSTANCES}")).start().await;
     for number in 0..SERVICES {
         let family = format!("web-{number}");
         fleet.register_image(&family, image).await?;

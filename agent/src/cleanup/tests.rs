@@ -63,6 +63,7 @@ async fn host_with(options: Options, sim_options: sim::Options) -> Host {
         files: None,
         pauses,
         network: None,
+        simulated_network: None,
         names: None,
         controllers: Arc::default(),
         logs: None,

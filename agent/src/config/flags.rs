@@ -99,6 +99,12 @@ pub struct Flags {
     /// Start time of a simulated container [default: 0].
     #[arg(long, env = "BERTH_AGENT_SIM_START_LATENCY_MS")]
     sim_start_latency_ms: Option<u64>,
+    /// Give simulated instances a connection each, task addresses, DNS updates and usage samples.
+    #[arg(long, env = "BERTH_AGENT_SIM_FULL")]
+    sim_full: bool,
+    /// DNS name whose updates the simulated instances count in /metrics.
+    #[arg(long, env = "BERTH_AGENT_SIM_WATCH", value_name = "NAME")]
+    sim_watch: Option<String>,
     /// Image pull policy [default: default].
     #[arg(long, env = "BERTH_AGENT_IMAGE_PULL_BEHAVIOR")]
     image_pull_behavior: Option<PullBehavior>,
@@ -193,6 +199,8 @@ impl Flags {
         over!(config, flags: log_spool_mib, log_collector_headers);
         over!(config, flags: report_delay, container_cleanup_wait, image_cleanup_interval, image_minimum_age);
         over!(config, flags: images_per_cleanup, disk_pressure_percent, task_endpoint, task_network, ops_listen, log);
+        config.sim_full |= flags.sim_full;
+        config.sim_watch = flags.sim_watch.or(config.sim_watch);
         config.region = flags.region.or(config.region);
         config.address = flags.address.or(config.address);
         config.docker_cgroup_parent = flags.docker_cgroup_parent.or(config.docker_cgroup_parent);

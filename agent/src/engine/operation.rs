@@ -31,7 +31,7 @@ use crate::limits;
 use crate::logs::{self, Logs};
 use crate::metrics::Metrics;
 use crate::names::Names;
-use crate::network::Network;
+use crate::network::{Network, SimulatedNetwork};
 use crate::pause::Pauses;
 use crate::runtime::{self, Error, Listed, Runtime, label};
 use crate::task::container::{Exit, KILLED};
@@ -127,6 +127,7 @@ pub(super) struct Operator {
     volumes: Registry,
     lease: Arc<Lease>,
     network: Option<Arc<Network>>,
+    simulated_network: Option<Arc<SimulatedNetwork>>,
     names: Option<Arc<Names>>,
     controllers: Arc<Controllers>,
     logs: Option<Arc<Logs>>,
@@ -169,6 +170,7 @@ impl Operator {
             volumes: parts.volumes.clone(),
             lease: parts.lease.clone(),
             network: parts.network.clone(),
+            simulated_network: parts.simulated_network.clone(),
             names: parts.names.clone(),
             controllers: parts.controllers.clone(),
             logs: parts.logs.clone(),
@@ -192,6 +194,7 @@ impl Operator {
     /// Takes away what holds the namespaces of a task, however often it takes, and with it its address; none when there is
     /// nothing, or it is on its way out.
     pub(super) fn release(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Answer>> {
+        self.simulated_network.iter().for_each(|network| network.leave(id));
         if !self.pauses.begin_release(id) {
             return None;
         }

@@ -16,7 +16,7 @@ use crate::ledger::Ledger;
 use crate::logs::Logs;
 use crate::metrics::Metrics;
 use crate::names::Names;
-use crate::network::Network;
+use crate::network::{Network, SimulatedNetwork};
 use crate::pause::Pauses;
 use crate::report::Outbox;
 use crate::runtime::Runtime;
@@ -65,6 +65,8 @@ pub struct Parts {
     pub lease: Arc<Lease>,
     /// What gives tasks addresses of their own, where that is possible.
     pub network: Option<Arc<Network>>,
+    /// What replaces the task network and the resolver on a simulated instance.
+    pub simulated_network: Option<Arc<SimulatedNetwork>>,
     /// What answers tasks that ask for names, where that is possible.
     pub names: Option<Arc<Names>>,
     /// Who is asked on behalf of tasks.

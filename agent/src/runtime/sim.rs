@@ -43,6 +43,8 @@ pub struct Options {
     pub list_latency: Duration,
     /// What the host offers.
     pub host: Host,
+    /// How full its disk is, if that is known.
+    pub disk: Option<DiskUse>,
 }
 
 /// A simulated runtime. Clones are the same runtime: containers outlive the agent that made them.
@@ -107,7 +109,7 @@ impl Default for Options {
             volume_drivers: vec!["local".to_owned()],
             capabilities: capabilities.into_iter().map(str::to_owned).chain(of_api).collect(),
         };
-        Self { start_latency: Duration::ZERO, list_latency: Duration::ZERO, host }
+        Self { start_latency: Duration::ZERO, list_latency: Duration::ZERO, host, disk: None }
     }
 }
 
@@ -340,6 +342,6 @@ impl Runtime for Sim {
     }
 
     async fn disk_use(&self) -> Option<DiskUse> {
-        None
+        self.options.disk
     }
 }

@@ -140,6 +140,9 @@ impl<'a> Stream<'a> {
 
     async fn receive(&mut self, message: wire::ControllerMessage) -> Result<(), Error> {
         self.heard_at = Instant::now();
+        if self.parts.simulated_network.as_ref().is_some_and(|network| network.consume(&message)) {
+            return Ok(());
+        }
         match message.message {
             Some(Down::Manifest(manifest)) => {
                 let verdict = self.parts.ledger.accept(manifest).await?;

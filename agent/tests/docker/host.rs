@@ -103,6 +103,7 @@ impl Host {
             files: None,
             pauses,
             network: None,
+            simulated_network: None,
             names: None,
             controllers: Arc::default(),
             logs: None,

@@ -208,7 +208,11 @@ impl Subject {
             return Ok(None);
         }
         if self.operator.runtime().is_simulated() {
-            return Ok(None);
+            let Some(network) = &self.operator.simulated_network else { return Ok(None) };
+            return self
+                .operator
+                .within(&NETWORK, || async { Ok(Some(network.attach(desired).await)) })
+                .await;
         }
         let Some(network) = self.operator.network() else {
             return Err(told("task networking (awsvpc) is unavailable on this instance".to_owned()));

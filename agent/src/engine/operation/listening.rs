@@ -33,6 +33,8 @@ impl Operator {
             let (begun, mut pause) = (Instant::now(), FIRST_LOOK);
             while begun.elapsed() < PATIENCE {
                 let is_heard = match address {
+                    // The address of a simulated task may be somebody else's, and is never contacted.
+                    _ if operator.runtime.is_simulated() => true,
                     Some(address) => all_answer(address, &ports).await,
                     None => operator.all_listen(&containers, &ports).await,
                 };
@@ -54,9 +56,6 @@ impl Operator {
 
     /// Whether each port has somebody, in any of the containers. Those that have ended wait for nobody.
     async fn all_listen(&self, containers: &[String], ports: &[u16]) -> bool {
-        if self.runtime.is_simulated() {
-            return true;
-        }
         let (mut open, mut any) = (Vec::new(), false);
         for container in containers {
             let Ok(found) = self.runtime.inspect(container).await else { return false };
