@@ -17,6 +17,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_model::servicediscovery::view::table::{add_replaced, merge};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
@@ -47,6 +48,10 @@ pub mod fuzz;
 const PACE: Duration = Duration::from_millis(20);
 /// How often it is looked whether the process is there, and how often the table is written to the disk at most.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
+/// The table is written one [`LOOK_PERIOD`] less often for each this many bytes.
+const BYTES_PER_PERIOD: usize = 1 << 20;
+/// Updates that wait for the process; beyond it, it gets the whole table.
+const UPDATES: usize = 64;
 /// How soon it is tried again to begin, where others have the port.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long a process has to begin.
@@ -61,6 +66,8 @@ pub struct Names {
     /// Tells those whose tasks ask for the same names.
     deployment: String,
     told: Mutex<wire::Names>,
+    /// The encoded updates that the process lacks; none if it needs the whole table. Locked after `told`.
+    updates: Mutex<Option<Vec<Vec<u8>>>>,
     changed: Notify,
     /// Whether somebody answers; nothing as long as that is not known.
     is_served: watch::Sender<Option<bool>>,
@@ -87,6 +94,7 @@ impl Names {
             folder,
             deployment,
             told,
+            updates: Mutex::new(None),
             changed: Notify::new(),
             is_served: watch::Sender::new(None),
         })
@@ -124,9 +132,21 @@ impl Names {
         self.told.lock().clone()
     }
 
+    /// Lists the names in these parts of the table as gone in an update that replaces them.
+    pub(crate) fn add_replaced(&self, parts: &[u32], news: &mut wire::Names) {
+        add_replaced(&self.told.lock(), parts, news);
+    }
+
     /// What a controller says of names.
     pub(crate) fn follow(&self, news: wire::Names) {
-        table::merge(&mut self.told.lock(), news);
+        let (mut told, mut updates) = (self.told.lock(), self.updates.lock());
+        match &mut *updates {
+            Some(waiting) if waiting.len() < UPDATES && table::Table::can_update(&news) => {
+                waiting.push(news.encode_to_vec());
+            }
+            _ => *updates = None,
+        }
+        merge(&mut told, news);
         self.changed.notify_one();
     }
 
@@ -135,6 +155,7 @@ impl Names {
         let mut told = self.told.lock();
         told.clients = clients;
         if !told.records.is_empty() {
+            *self.updates.lock() = None;
             self.changed.notify_one();
         }
     }
@@ -143,10 +164,10 @@ impl Names {
         let mut told = false;
         // One that is there may be of another version.
         let mut child = self.begin().await;
-        let mut written = Instant::now();
+        let (mut write_at, mut is_written) = (Instant::now() + LOOK_PERIOD, true);
         loop {
-            let table = self.told.lock().encode_to_vec();
-            if door::tell(&self.folder, &table).await.is_err() {
+            let is_own = child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)));
+            if self.tell(is_own).await.is_err() {
                 child = self.begin().await;
                 if child.is_none() && !told {
                     tracing::info!(
@@ -169,21 +190,39 @@ impl Names {
             loop {
                 tokio::select! {
                     // Cancel-safe: both are polled in place.
-                    () = &mut changed => break,
+                    () = &mut changed => {
+                        is_written = false;
+                        break;
+                    }
                     () = &mut look => {
                         let is_there = child.as_mut().is_none_or(|child| matches!(child.try_wait(), Ok(None)));
-                        if !is_there {
+                        if !is_there || !is_written {
                             break;
                         }
                         look.as_mut().reset(Instant::now() + LOOK_PERIOD);
                     }
                 }
             }
-            if written.elapsed() >= LOOK_PERIOD {
-                self.write().await;
-                written = Instant::now();
+            if !is_written && write_at <= Instant::now() {
+                let periods = u32::try_from(1 + self.write().await / BYTES_PER_PERIOD).unwrap_or(1);
+                (write_at, is_written) = (Instant::now() + LOOK_PERIOD * periods, true);
             }
         }
+    }
+
+    /// Brings the process up to date. Only one that this agent started is known to understand updates.
+    async fn tell(&self, is_own: bool) -> std::io::Result<()> {
+        let (updates, table) = {
+            let told = self.told.lock();
+            let updates = self.updates.lock().replace(Vec::new()).filter(|_| is_own);
+            let table = updates.is_none().then(|| told.encode_to_vec());
+            (updates.unwrap_or_default(), table)
+        };
+        let result = match table {
+            Some(table) => door::tell(&self.folder, &table).await,
+            None => door::update(&self.folder, &updates).await,
+        };
+        result.inspect_err(|_| *self.updates.lock() = None)
     }
 
     /// Starts the process; none where it cannot take its port. Then tasks ask whoever answers for the same deployment, if anybody does.
@@ -213,13 +252,16 @@ impl Names {
         None
     }
 
-    async fn write(&self) {
+    /// Returns the size of the table.
+    async fn write(&self) -> usize {
         let (path, table) = (process::path(&self.folder), self.told.lock().encode_to_vec());
+        let bytes = table.len();
         let written = tokio::task::spawn_blocking(move || secret_file::write(&path, &table)).await;
         if let Err(error) = written.map_err(std::io::Error::other).flatten() {
             tracing::debug!(%error, "cannot cache DNS records on disk; after a restart they are unavailable until a controller \
                  responds");
         }
+        bytes
     }
 }
 

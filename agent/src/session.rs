@@ -45,10 +45,12 @@ use crate::volume::registry::Registry;
 mod directory;
 mod logs;
 mod prefetch;
+mod resume;
 mod stream;
 mod usage;
 
 use directory::Directory;
+use resume::Retained;
 
 /// What a session is made of.
 pub struct Parts {
@@ -111,6 +113,7 @@ pub struct Session {
     parts: Parts,
     directory: Directory,
     backoff: Backoff,
+    retained: Retained,
 }
 
 /// Why a session ended or did not begin.
@@ -137,6 +140,9 @@ pub enum Error {
         /// For how long.
         silent_ms: u128,
     },
+    /// An update of DNS names cannot be decoded, or is too large.
+    #[error("the controller sent an invalid update of DNS names")]
+    InvalidNames,
     /// It does not take what it is sent.
     #[error("the controller is not reading messages")]
     Stuck,
@@ -152,7 +158,7 @@ impl Session {
         let (named, told) = (mem::take(&mut parts.controllers), mem::take(&mut parts.controllers_told));
         let directory = Directory::new(named, told, parts.entropy.u64());
         parts.asked.know(directory.all());
-        Self { parts, directory, backoff }
+        Self { parts, directory, backoff, retained: Retained::default() }
     }
 
     /// Keeps a session open until the shutdown.
@@ -236,8 +242,8 @@ impl Session {
         let channel = self.parts.channels.get(controller);
         let _connected = self.parts.asked.connect(channel, self.parts.signer.clone());
         self.parts.metrics.session_opened();
-        let stream =
-            stream::Stream::new(&self.parts, &mut self.directory, (controller, client), sender, &welcome);
+        let kept = (&mut self.directory, &mut self.retained);
+        let stream = stream::Stream::new(&self.parts, kept, (controller, client), sender, &welcome);
         let result = stream.run(inbound, token).await;
         self.parts.metrics.session_closed();
         result
@@ -292,6 +298,7 @@ impl Session {
             takes_network_deltas: true,
             takes_names: self.parts.names.is_some(),
             ignores_network: self.parts.network.is_none(),
+            resume: Some(self.retained.digests.clone()),
         }
     }
 }

@@ -55,6 +55,12 @@ pub const KEY_USE_RESOLUTION: Duration = Duration::from_secs(300);
 /// How long changes of the network of tasks gather before agents are told: a burst costs one message each.
 pub const NETWORK_PAUSE: Duration = Duration::from_millis(50);
 
+/// The time between two updates of the network, or of DNS names, for each agent that a controller sends them to.
+pub const BROADCAST_PER_SESSION: Duration = Duration::from_micros(750);
+
+/// The longest such time.
+pub const BROADCAST_PAUSE: Duration = Duration::from_millis(250);
+
 /// How long a throttled or unavailable caller is asked to wait before it tries again.
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -281,7 +287,10 @@ pub const ARCHIVE_COPIES: usize = 64;
 pub const PROXIES: usize = 5_000;
 
 /// Built-in metrics that a controller keeps, some kilobytes each in memory; new ones beyond it are dropped, with a warning.
-pub const METRICS: usize = 50_000;
+/// 3,000 services with a target group each and Container Insights have about 100,000.
+pub const METRICS: usize = 120_000;
+/// Bytes of data points in one message to another controller; more go into the next.
+pub const METRIC_BATCH_BYTES: usize = 1 << 20;
 /// Custom metrics, which have their own quota; new ones beyond it are rejected.
 pub const CUSTOM_METRICS: usize = 60_000;
 /// Custom metrics of one namespace, likewise, so that one application leaves room for the others.

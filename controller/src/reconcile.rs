@@ -29,8 +29,8 @@ use crate::store::metrics::OfRegion;
 /// queries cannot delay Raft.
 const READ_METRICS: [&str; 3] = ["alarm", "autoscaling", "group-scaling"];
 
-/// The reconciler that may pack thousands of tasks in a round. It plans on a blocking thread too.
-const PACKS_TASKS: &str = "capacity";
+/// Reconcilers that may look at all tasks in a round. They plan on a blocking thread too.
+const READ_ALL_TASKS: [&str; 2] = ["capacity", "rebalance"];
 
 /// How soon to look again after a proposal that did not get through.
 const RETRY: Duration = Duration::from_millis(200);
@@ -186,9 +186,11 @@ async fn round<K: berth_process::reconcile::Key>(
     key: At<K>,
     plan: fn(&Context, &State, &K, Timestamp) -> Plan,
 ) -> Outcome {
+    // Most rounds never wait, and a new leader has thousands to run. They must not keep a thread from Raft.
+    tokio::task::coop::consume_budget().await;
     let now = context.proposer.now();
     let view = (context.view)().in_region(key.region.as_ref());
-    let plan = if READ_METRICS.contains(&name) || name == PACKS_TASKS {
+    let plan = if READ_METRICS.contains(&name) || READ_ALL_TASKS.contains(&name) {
         let (context, view, key) = (context.clone(), view.clone(), key.key.clone());
         let planned = tokio::task::spawn_blocking(move || plan(&context, &view, &key, now)).await;
         match planned.map_err(tokio::task::JoinError::try_into_panic) {

@@ -34,6 +34,8 @@ struct Inner {
     series: BTreeMap<(Option<Region>, ServiceKey), Series>,
     /// The last minutes of each Auto Scaling group that has a target tracking policy.
     groups: BTreeMap<(Option<Region>, String), VecDeque<Sample>>,
+    /// When outdated entries were last removed. Readers skip them, so that is only needed to free memory.
+    swept_at: Option<Instant>,
 }
 
 /// What agents said, on its way to the leader.
@@ -88,13 +90,17 @@ impl Samples {
         inner.uses.extend(
             tasks.into_iter().filter_map(|sample| Some((sample.task_id.parse().ok()?, (now, sample)))),
         );
-        inner.uses.retain(|_, (at, _)| now - *at <= FRESH);
         inner.hosts.extend(
             hosts
                 .into_iter()
                 .filter_map(|host| Some((host.container_instance_id.parse().ok()?, (now, host)))),
         );
-        inner.hosts.retain(|_, (at, _)| now - *at <= FRESH);
+        if inner.swept_at.is_none_or(|at| now - at > FRESH) {
+            inner.swept_at = Some(now);
+            inner.uses.retain(|_, (at, _)| now - *at <= FRESH);
+            inner.hosts.retain(|_, (at, _)| now - *at <= FRESH);
+            inner.series.retain(|_, series| series.is_current());
+        }
     }
 
     /// How full hosts are, of which it was said lately.
@@ -158,10 +164,10 @@ impl Samples {
         now: Timestamp,
     ) -> Vec<Sample> {
         let Inner { uses, series, .. } = &mut *self.0.lock();
-        series.retain(|(region, key), _| {
-            region.as_ref() != view.region() || view.autoscaling().target(key).is_some()
-        });
         let series = series.entry((view.region().cloned(), key.clone())).or_default();
+        if !series.is_current() {
+            *series = Series::default();
+        }
         // Who is woken in between sees what is known.
         let is_due = series.looked.is_none_or(|looked| looked.elapsed() >= PERIOD / 2);
         if let Some(service) = view.service(key).filter(|_| is_due) {
@@ -179,6 +185,11 @@ impl Samples {
 // === impl Series ===
 
 impl Series {
+    /// False for a service that is no longer scaled.
+    fn is_current(&self) -> bool {
+        self.looked.is_some_and(|looked| looked.elapsed() < WINDOW)
+    }
+
     /// How many requests a minute came for each of the target groups of a service since the last look; nothing of those that nobody serves.
     fn requests(
         &mut self,

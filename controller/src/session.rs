@@ -31,7 +31,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::feed::{Ended, Event, Feed};
 use crate::keyring::HostCredential;
-use crate::limits::{RACES_PER_CALL, SESSION_QUEUE, SESSIONS};
+use crate::limits::{
+    BROADCAST_PAUSE, BROADCAST_PER_SESSION, NETWORK_PAUSE, RACES_PER_CALL, SESSION_QUEUE, SESSIONS,
+};
 use crate::proposer::{ProposeError, Proposer};
 use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
@@ -171,6 +173,13 @@ impl Sessions {
                 Err(Ended) => return,
             }
         }
+    }
+
+    /// The time between two updates that go to every session. It grows with their number, so that constant changes cost a
+    /// bounded share of the processor.
+    fn broadcast_pause(&self) -> Duration {
+        let sessions = u32::try_from(self.registry.len()).unwrap_or(u32::MAX);
+        BROADCAST_PER_SESSION.saturating_mul(sessions).clamp(NETWORK_PAUSE, BROADCAST_PAUSE)
     }
 
     /// The newest state of a region.

@@ -1,6 +1,8 @@
 //! Types and functions that all services share. Nothing here imports a service or the state.
 
 pub mod arn;
+pub mod checksum;
+pub mod diff;
 pub mod digest;
 pub mod enums;
 pub mod error;

@@ -417,6 +417,12 @@ impl State {
         for service in self.services.values() {
             self.index.note_service(service);
         }
+        for group in self.security_groups.values() {
+            self.index.add_group(group);
+        }
+        for name in self.discovery.names() {
+            self.index.add_name(name);
+        }
         for instance in self.instances.values() {
             self.index.instances_by_cluster.entry(instance.cluster.clone()).or_default().insert(instance.id);
         }

@@ -20,6 +20,8 @@ use tokio::time::timeout;
 
 /// Here is the whole table.
 pub(super) const TABLE: u8 = b't';
+/// Here is what changed.
+pub(super) const UPDATE: u8 = b'u';
 /// Who is there?
 const QUESTION: u8 = b'q';
 /// Another takes over.
@@ -52,6 +54,14 @@ pub(super) fn is_there(folder: &Path) -> bool {
 /// Gives the process the table.
 pub(super) async fn tell(folder: &Path, table: &[u8]) -> io::Result<()> {
     ask(folder, TABLE, table).await.map(drop)
+}
+
+/// Gives the process updates of the table, in order.
+pub(super) async fn update(folder: &Path, updates: &[Vec<u8>]) -> io::Result<()> {
+    for update in updates {
+        ask(folder, UPDATE, update).await?;
+    }
+    Ok(())
 }
 
 /// The number of the process that is there.

@@ -2,7 +2,7 @@
 //!
 //! A private zone is the whole truth for its VPCs. A public zone may be served elsewhere too, so what it lacks is forwarded.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use berth_proto::agent::v1 as wire;
@@ -38,17 +38,6 @@ pub(super) enum Found<'a> {
     NoData(&'a str),
     /// The name does not exist in this domain.
     Missing(&'a str),
-}
-
-/// Applies an update to what was received before.
-pub(super) fn merge(told: &mut wire::Names, news: &mut wire::Names) {
-    fn key(record: &wire::HostedRecord) -> (&str, &str, u32, &str) {
-        (&record.zone_id, &record.name, record.kind, &record.set_identifier)
-    }
-    told.hosted = news.hosted.take().or_else(|| told.hosted.take());
-    let replaced: BTreeSet<_> = news.records.iter().chain(&news.gone_records).map(key).collect();
-    told.records.retain(|record| !replaced.contains(&key(record)));
-    told.records.append(&mut news.records);
 }
 
 // === impl Hosted ===
@@ -216,7 +205,10 @@ mod tests {
             |all: &wire::Names| [0, 1, 2, 3].map(|chance| outcome(all, "split", Rtype::A, 2, chance));
         assert_eq!(chosen(&all), ["public1", "public3", "public3", "public3"]);
         let gone_records = [1, 3].map(|weight| record("public", "split.a.test", Some(weight))).to_vec();
-        merge(&mut all, &mut wire::Names { gone_records, ..Default::default() });
+        berth_model::servicediscovery::view::table::merge(
+            &mut all,
+            wire::Names { gone_records, ..Default::default() },
+        );
         assert_eq!(chosen(&all), ["public0"; 4]);
     }
 }

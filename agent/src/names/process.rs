@@ -112,10 +112,10 @@ async fn follow(door: &UnixListener, resolver: &Resolver) -> tokio::net::UnixStr
         if verb == door::SUCCESSION {
             return stream;
         }
-        if verb == door::TABLE
-            && let Ok(told) = wire::Names::read(&content)
-        {
-            resolver.learn(&told);
+        match (verb, wire::Names::read(&content)) {
+            (door::TABLE, Ok(told)) => resolver.learn(&told),
+            (door::UPDATE, Ok(news)) => resolver.update(&news),
+            _ => {}
         }
         let _ = door::answer(&mut stream).await;
     }

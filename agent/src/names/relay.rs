@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::chosen;
 use super::serve::Resolver;
+use super::table::Table;
 use crate::detour::Detour;
 use crate::endpoint::NAMES_PORT;
 use crate::limits::RELAYED_CONNECTIONS;
@@ -99,17 +100,22 @@ async fn relay(resolver: &Resolver, mut client: TcpStream, peer: Ipv4Addr) -> io
 /// The tasks to try for a client, in random order; none if it may not connect.
 fn targets(resolver: &Resolver, endpoint: (Ipv4Addr, u16), peer: Ipv4Addr) -> Vec<(Ipv4Addr, u16)> {
     let table = resolver.table();
-    let entry =
-        table.behind(endpoint).filter(|entry| entry.relay.as_ref().is_some_and(|relay| admits(relay, peer)));
+    let entry = table
+        .behind(endpoint)
+        .filter(|entry| entry.relay.as_ref().is_some_and(|relay| admits(&table, relay, peer)));
     let instances = entry.map(|entry| chosen(entry, resolver.entropy.u64())).unwrap_or_default();
     instances.iter().filter_map(|one| Some((one.v4?, one.port))).collect()
 }
 
-fn admits(relay: &wire::NameRelay, peer: Ipv4Addr) -> bool {
+fn admits(table: &Table, relay: &wire::NameRelay, peer: Ipv4Addr) -> bool {
     let is_in = |blocks: &[String]| {
         blocks.iter().any(|block| block.parse().is_ok_and(|block: Block| block.contains(peer)))
     };
-    (!relay.is_restricted || is_in(&relay.sources)) && !is_in(&relay.barred)
+    let is_source =
+        !relay.is_restricted || is_in(&relay.sources) || table.is_in_any(&relay.source_sets, peer);
+    let is_in_barred_set =
+        table.is_in_any(&relay.barred_sets, peer) && !table.is_in_any(&relay.exempt_sets, peer);
+    is_source && !is_in(&relay.barred) && !is_in_barred_set
 }
 
 #[cfg(test)]
@@ -119,11 +125,37 @@ mod tests {
     use super::*;
 
     #[test]
+    fn address_sets_admit_and_bar_clients() {
+        let set =
+            |id: &str, hosts: &[u8]| wire::AddressSet { key: format!("{id} 10.1.0.0"), hosts: hosts.into() };
+        let sets = vec![set("sg-1", &[1, 2, 3]), set("restricted", &[2, 3]), set("class", &[3, 4])];
+        let table = Table::new(&wire::Names { sets, ..Default::default() });
+        let [source_sets, barred_sets, exempt_sets] =
+            ["sg-1", "restricted", "class"].map(|id| vec![id.to_owned()]);
+        let relay = wire::NameRelay {
+            is_restricted: true,
+            source_sets,
+            barred_sets,
+            exempt_sets,
+            ..Default::default()
+        };
+        let admitted = [1, 2, 3, 4].map(|last| admits(&table, &relay, Ipv4Addr::new(10, 1, 0, last)));
+        assert_eq!(admitted, [true, false, true, false]);
+        assert!(!admits(&table, &relay, Ipv4Addr::new(10, 1, 1, 1)));
+    }
+
+    #[test]
     fn security_groups_apply_to_relayed_clients() {
         let (sources, barred) = (vec!["10.1.0.0/16".to_owned()], vec!["10.1.0.9/32".to_owned()]);
         let name = wire::Name {
             endpoint: "169.254.176.7".to_owned(),
-            relay: Some(wire::NameRelay { port: 80, is_restricted: true, sources, barred }),
+            relay: Some(wire::NameRelay {
+                port: 80,
+                is_restricted: true,
+                sources,
+                barred,
+                ..Default::default()
+            }),
             instances: vec![wire::NamedInstance {
                 address: "10.0.0.1".to_owned(),
                 port: 32_768,

@@ -94,6 +94,11 @@ impl Resolver {
         *self.table.write() = Arc::new(Table::new(told));
     }
 
+    /// The same with an update of the table.
+    pub(super) fn update(&self, news: &wire::Names) {
+        Arc::make_mut(&mut *self.table.write()).update(news);
+    }
+
     /// Answers what was asked before, for a moment.
     pub(super) async fn finish(&self) {
         let _ = self.scope.drain(FAREWELL).await;

@@ -1,13 +1,14 @@
-//! What is known of names, read once.
+//! The resolver's index of the names. Updates of services change it in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use berth_model::servicediscovery::view::table::set_key;
 use berth_proto::agent::v1 as wire;
 
 use super::aliases::Aliases;
-use super::hosted::{self, Hosted};
+use super::hosted::Hosted;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -15,10 +16,12 @@ pub(super) struct Table {
     /// By the domain that names end with.
     zones: BTreeMap<String, Zone>,
     names: BTreeMap<String, Entry>,
-    /// Names that others end with, and that are none themselves.
-    above: BTreeSet<String>,
-    /// A name for each Service Connect endpoint that has instances, by address and port.
-    relayed: BTreeMap<(Ipv4Addr, u16), String>,
+    /// Names that others end with, and how many do.
+    above: BTreeMap<String, usize>,
+    /// The address, the port and the names of each Service Connect endpoint that has instances.
+    relayed: BTreeSet<((Ipv4Addr, u16), String)>,
+    /// The last bytes of the addresses in each piece of an address set.
+    sets: BTreeMap<String, Vec<u8>>,
     /// Names whose meaning depends on the client.
     pub(super) aliases: Aliases,
     pub(super) hosted: Hosted,
@@ -68,63 +71,77 @@ pub(super) enum Known {
     Missing,
 }
 
-/// Puts what is new over what was told before.
-pub(super) fn merge(told: &mut wire::Names, mut news: wire::Names) {
-    if news.is_whole {
-        *told = wire::Names { clients: std::mem::take(&mut told.clients), ..news };
-        return;
-    }
-    hosted::merge(told, &mut news);
-    berth_model::servicediscovery::view::alias::merge(&mut told.networks, &news);
-    told.zones = news.zones;
-    let changed: BTreeSet<&str> = news
-        .names
-        .iter()
-        .chain(&news.balancers)
-        .map(|name| name.name.as_str())
-        .chain(news.gone.iter().map(String::as_str))
-        .collect();
-    told.names.retain(|name| !changed.contains(name.name.as_str()));
-    told.balancers.retain(|name| !changed.contains(name.name.as_str()));
-    told.names.extend(news.names);
-    told.balancers.extend(news.balancers);
-}
-
 // === impl Table ===
 
 impl Table {
     pub(super) fn new(told: &wire::Names) -> Self {
+        let mut table =
+            Self { aliases: Aliases::new(&told.networks), hosted: Hosted::new(told), ..Self::default() };
+        table.update(told);
+        table
+    }
+
+    /// Whether [`Self::update`] can apply all of an update. Alias networks and hosted zones need a new table.
+    pub(super) fn can_update(news: &wire::Names) -> bool {
+        let has_networks = !news.networks.is_empty() || !news.gone_networks.is_empty();
+        let has_hosted = news.hosted.is_some() || !news.records.is_empty() || !news.gone_records.is_empty();
+        !(news.is_whole || has_networks || has_hosted)
+    }
+
+    /// Applies the zones, names and address sets of an update.
+    pub(super) fn update(&mut self, news: &wire::Names) {
         let zone = |zone: &wire::NameZone| {
             (zone.domain.clone(), Zone { ttl_s: zone.ttl_s, is_shared: zone.is_shared })
         };
-        let shared = told.balancers.iter().map(|name| Entry { is_shared: true, ..Entry::new(name) });
-        let shared = told.balancers.iter().map(|name| name.name.clone()).zip(shared);
-        let own = told.names.iter().map(|name| (name.name.clone(), Entry::new(name)));
-        let names: BTreeMap<String, Entry> = shared.chain(own).collect();
-        let above = names.keys().flat_map(|name| suffixes(name).skip(1)).map(str::to_owned);
-        let above = above.filter(|name| !names.contains_key(name)).collect();
-        let relayed =
-            names.iter().filter(|(_, entry)| !entry.instances.is_empty()).filter_map(|(name, entry)| {
-                Some(((entry.endpoint?, u16::try_from(entry.relay.as_ref()?.port).ok()?), name.clone()))
-            });
-        Self {
-            zones: told.zones.iter().map(zone).collect(),
-            relayed: relayed.collect(),
-            names,
-            above,
-            aliases: Aliases::new(&told.networks),
-            hosted: Hosted::new(told),
+        self.zones = news.zones.iter().map(zone).collect();
+        news.gone.iter().for_each(|name| self.remove(name));
+        for name in &news.balancers {
+            self.insert(&name.name, Entry { is_shared: true, ..Entry::new(name) });
+        }
+        news.names.iter().for_each(|name| self.insert(&name.name, Entry::new(name)));
+        for key in &news.gone_sets {
+            self.sets.remove(key);
+        }
+        self.sets.extend(news.sets.iter().map(|set| (set.key.clone(), set.hosts.clone())));
+    }
+
+    fn insert(&mut self, name: &str, entry: Entry) {
+        self.remove(name);
+        suffixes(name).skip(1).for_each(|suffix| *self.above.entry(suffix.to_owned()).or_default() += 1);
+        self.relayed.extend(entry.relayed().map(|endpoint| (endpoint, name.to_owned())));
+        self.names.insert(name.to_owned(), entry);
+    }
+
+    fn remove(&mut self, name: &str) {
+        let Some(entry) = self.names.remove(name) else { return };
+        for suffix in suffixes(name).skip(1) {
+            match self.above.get_mut(suffix) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.above.remove(suffix)),
+            }
+        }
+        if let Some(endpoint) = entry.relayed() {
+            self.relayed.remove(&(endpoint, name.to_owned()));
         }
     }
 
     /// The Service Connect endpoints that can be relayed.
     pub(super) fn endpoints(&self) -> Vec<(Ipv4Addr, u16)> {
-        self.relayed.keys().copied().collect()
+        let mut endpoints: Vec<_> = self.relayed.iter().map(|(endpoint, _)| *endpoint).collect();
+        endpoints.dedup();
+        endpoints
     }
 
     /// The entry behind one of them.
     pub(super) fn behind(&self, endpoint: (Ipv4Addr, u16)) -> Option<&Entry> {
-        self.names.get(self.relayed.get(&endpoint)?)
+        let (found, name) = self.relayed.range((endpoint, String::new())..).next()?;
+        self.names.get(name).filter(|_| *found == endpoint)
+    }
+
+    /// Whether an address is in any of these address sets.
+    pub(super) fn is_in_any(&self, sets: &[String], address: Ipv4Addr) -> bool {
+        let pieces = sets.iter().filter_map(|id| self.sets.get(&set_key(id, address)));
+        pieces.flatten().any(|host| *host == address.octets()[3])
     }
 
     /// The zone that a name is in, and its domain; none for a name that is not the cluster's.
@@ -151,7 +168,7 @@ impl Table {
         });
         match instance {
             Some(entry) => Known::Entry(entry),
-            None if self.above.contains(name) || self.zones.contains_key(name) => Known::Empty,
+            None if self.above.contains_key(name) || self.zones.contains_key(name) => Known::Empty,
             None => Known::Missing,
         }
     }
@@ -193,6 +210,12 @@ impl Entry {
         }
     }
 
+    /// Its Service Connect endpoint, if that can be relayed.
+    fn relayed(&self) -> Option<(Ipv4Addr, u16)> {
+        let endpoint = self.endpoint.filter(|_| !self.instances.is_empty())?;
+        Some((endpoint, u16::try_from(self.relay.as_ref()?.port).ok()?))
+    }
+
     /// For how many seconds a record of this type may be remembered; none where there are no such.
     pub(super) fn ttl_s(&self, kind: &str) -> Option<u32> {
         self.ttls_s.get(kind).copied()
@@ -213,6 +236,9 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
+    use berth_model::servicediscovery::view::table::merge;
+    use berth_process::entropy::Entropy;
+
     use super::*;
 
     fn name(name: &str, ids: &[&str]) -> wire::Name {
@@ -257,6 +283,33 @@ mod tests {
         }
         assert_eq!(table.zone("x.prod").map(|(domain, _)| domain), Some("prod"));
         assert_eq!(table.zone("prod.example"), None, "it only begins so");
+    }
+
+    #[test]
+    fn a_table_that_is_updated_equals_one_that_is_built_anew() {
+        let entropy = Entropy::seeded(44);
+        let text = || format!("n{}.v{}.prod", entropy.below(3), entropy.below(3));
+        let some = || {
+            let relay = Some(wire::NameRelay { port: 80, ..Default::default() });
+            let ids: &[&str] = if entropy.below(3) == 0 { &[] } else { &["1"] };
+            wire::Name { endpoint: format!("169.254.176.{}", entropy.below(3)), relay, ..name(&text(), ids) }
+        };
+        let mut all = told(Vec::new());
+        let mut table = Table::new(&all);
+        for _ in 0..500 {
+            let mut news = wire::Names {
+                gone: vec![text(), text()],
+                sets: vec![wire::AddressSet { key: text(), hosts: entropy.u64().to_le_bytes().into() }],
+                gone_sets: vec![text()],
+                ..Default::default()
+            };
+            let list = if entropy.below(4) == 0 { &mut news.balancers } else { &mut news.names };
+            list.push(some());
+            assert!(Table::can_update(&news));
+            table.update(&news);
+            merge(&mut all, news);
+            assert_eq!(table, Table::new(&all));
+        }
     }
 
     #[test]

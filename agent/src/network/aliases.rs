@@ -16,6 +16,9 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 impl Network {
     /// Applies an update from a controller.
     pub(crate) fn follow_aliases(&self, update: &wire::Names) {
+        if !update.is_whole && update.networks.is_empty() && update.gone_networks.is_empty() {
+            return;
+        }
         let state = self.state.lock();
         let before = self.virtual_ips(&state);
         self.aliases.send_modify(|known| alias::merge(known, update));

@@ -6,6 +6,7 @@ use berth_model::task_network::view::merge;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::agent_message::Message as Up;
 use berth_proto::agent::v1::controller_message::Message as Down;
+use berth_proto::rpc::Portable as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -13,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::directory::Directory;
 use super::logs::Logs;
 use super::prefetch::Prefetch;
+use super::resume::Retained;
 use super::{Error, Parts, usage};
 use crate::channels::Client;
 use crate::ledger::Verdict;
@@ -37,12 +39,15 @@ pub(super) struct Stream<'a> {
     /// Where the session is with.
     controller: &'a str,
     prefetch: Prefetch,
-    /// What this controller said of the network, in this session.
-    network: wire::FleetNetwork,
+    retained: &'a mut Retained,
+    /// The pieces of an update of names that is not complete.
+    names: Vec<u8>,
     /// What was last reported in this session.
     health: wire::HostHealth,
     heartbeat_interval: Duration,
     heard_at: Instant,
+    /// Heartbeats sent since then. They are counted because a stall of this process is not silence of the controller.
+    unanswered: u32,
     /// The controller sends heartbeats, so their absence means something.
     hears_heartbeats: bool,
     /// When the reports that are gathering are sent.
@@ -56,7 +61,7 @@ pub(super) struct Stream<'a> {
 impl<'a> Stream<'a> {
     pub(super) fn new(
         parts: &'a Parts,
-        directory: &'a mut Directory,
+        (directory, retained): (&'a mut Directory, &'a mut Retained),
         (controller, client): (&'a str, Client),
         sender: mpsc::Sender<Box<wire::AgentMessage>>,
         welcome: &wire::Welcome,
@@ -73,10 +78,12 @@ impl<'a> Stream<'a> {
             controller,
             logs: Logs::new(client, parts.engine.clone(), parts.runtime.clone(), parts.shutdown.child()),
             prefetch: Prefetch::new(parts.images.clone(), parts.shutdown.child()),
-            network: wire::FleetNetwork::default(),
+            retained,
+            names: Vec::new(),
             health: wire::HostHealth::default(),
             heartbeat_interval: interval,
             heard_at: now,
+            unanswered: 0,
             hears_heartbeats: false,
             send_at: Some(now),
             resend_at: None,
@@ -98,16 +105,17 @@ impl<'a> Stream<'a> {
                     self.take_leave(inbound).await;
                     return Ok(());
                 }
+                // Cancel-safe: a tick that is not taken is due at once the next time. Ahead of messages, so that a long
+                // update does not delay it.
+                _ = heartbeat.tick() => {
+                    self.beat()?;
+                    self.request_lease();
+                }
                 // Cancel-safe: a message that is half-read stays in the stream's buffer.
                 message = inbound.message() => match message? {
                     Some(message) => self.receive(message).await?,
                     None => return Err(Error::Ended),
                 },
-                // Cancel-safe: a tick that is not taken is due at once the next time.
-                _ = heartbeat.tick() => {
-                    self.beat()?;
-                    self.request_lease();
-                }
                 // Cancel-safe: a notification that is not taken is kept for the next wait.
                 () = self.parts.outbox.changed(), if self.send_at.is_none() => {
                     self.send_at = Some(Instant::now() + self.parts.report_delay);
@@ -139,7 +147,8 @@ impl<'a> Stream<'a> {
     }
 
     async fn receive(&mut self, message: wire::ControllerMessage) -> Result<(), Error> {
-        self.heard_at = Instant::now();
+        (self.heard_at, self.unanswered) = (Instant::now(), 0);
+        self.retained.note(&message);
         if self.parts.simulated_network.as_ref().is_some_and(|network| network.consume(&message)) {
             return Ok(());
         }
@@ -202,23 +211,21 @@ impl<'a> Stream<'a> {
                 None => Ok(()),
             },
             Some(Down::Network(whole)) => {
-                self.network = whole;
+                self.retained.network = whole;
                 self.follow_network();
                 Ok(())
             }
             Some(Down::NetworkDelta(delta)) => {
-                merge(&mut self.network, delta);
+                merge(&mut self.retained.network, delta);
                 self.follow_network();
                 Ok(())
             }
             Some(Down::Names(news)) => {
-                if let Some(network) = &self.parts.network {
-                    network.follow_aliases(&news);
-                }
-                if let Some(names) = &self.parts.names {
-                    names.follow(news);
-                }
+                self.follow_names(news, &[]);
                 Ok(())
+            }
+            Some(Down::NamesUpdate(piece)) => {
+                self.add_names(piece).inspect_err(|_| self.retained.digests.names.clear())
             }
             Some(Down::Heartbeat(_)) => {
                 self.hears_heartbeats = true;
@@ -229,9 +236,32 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// An update is applied when its last piece arrives, so the resolver never has half of it.
+    fn add_names(&mut self, mut piece: wire::NamesUpdate) -> Result<(), Error> {
+        self.names.append(&mut piece.names);
+        if self.names.len() > limits::MESSAGE_BYTES {
+            return Err(Error::InvalidNames);
+        }
+        if !piece.has_more {
+            let news =
+                wire::Names::read(&std::mem::take(&mut self.names)).map_err(|_| Error::InvalidNames)?;
+            self.follow_names(news, &piece.replaced_parts);
+        }
+        Ok(())
+    }
+
+    fn follow_names(&self, mut news: wire::Names, replaced_parts: &[u32]) {
+        let Some(names) = &self.parts.names else { return };
+        names.add_replaced(replaced_parts, &mut news);
+        if let Some(network) = &self.parts.network {
+            network.follow_aliases(&news);
+        }
+        names.follow(news);
+    }
+
     fn follow_network(&self) {
         if let Some(network) = &self.parts.network {
-            network.follow(&self.network);
+            network.follow(&self.retained.network);
         }
     }
 
@@ -249,9 +279,9 @@ impl<'a> Stream<'a> {
     }
 
     fn beat(&mut self) -> Result<(), Error> {
-        let silent = self.heard_at.elapsed();
-        if self.hears_heartbeats && silent > self.heartbeat_interval * SILENT_INTERVALS {
-            return Err(Error::Silent { silent_ms: silent.as_millis() });
+        self.unanswered = self.unanswered.saturating_add(1);
+        if self.hears_heartbeats && self.unanswered > SILENT_INTERVALS {
+            return Err(Error::Silent { silent_ms: self.heard_at.elapsed().as_millis() });
         }
         if self.send_at.is_none() && self.sender.capacity() > RESERVED_SLOTS {
             // Whatever a full channel has kept back.

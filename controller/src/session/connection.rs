@@ -20,6 +20,13 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Heartbeats that may be missed in a row.
 const MISSED_HEARTBEATS: u32 = 3;
 
+/// A timeout that is noticed this much too late shows that this controller was stalled, and may not have read the agent's
+/// heartbeats yet. The agent then gets another interval, at most [`MISSED_HEARTBEATS`] times.
+const STALL: Duration = Duration::from_millis(100);
+
+/// A piece of names is queued only when fewer messages than this are waiting, which bounds the memory of a mass reconnect.
+const QUEUED_PIECES: usize = 2;
+
 type InFlight = BoxFuture<'static, (u64, Result<(), ProposeError>)>;
 
 /// Whose session it is.
@@ -101,7 +108,7 @@ impl Connection {
         if let Err(end) = greeted {
             return end;
         }
-        let mut heard = Instant::now();
+        let (mut heard, mut stalls) = (Instant::now(), 0);
         loop {
             self.propose_health();
             self.propose_gathered();
@@ -122,14 +129,23 @@ impl Connection {
                 Ok(()) = self.names.changed() => self.send_names().await,
                 // Cancel-safe: a message that was not returned stays in the stream.
                 message = inbound.message() => {
-                    heard = Instant::now();
+                    (heard, stalls) = (Instant::now(), 0);
                     match message {
                         Ok(Some(message)) => self.receive(message).await,
                         Ok(None) => Err("the agent closed it"),
                         Err(_) => Err("the connection was lost"),
                     }
                 }
-                () = tokio::time::sleep_until(silence) => Err("the agent's heartbeat timed out"),
+                // Cancel-safe: the moment is kept outside.
+                () = tokio::time::sleep_until(silence) => {
+                    let late = silence.elapsed();
+                    if late > STALL && stalls < MISSED_HEARTBEATS {
+                        (heard, stalls) = (heard + late + HEARTBEAT_INTERVAL, stalls + 1);
+                        Ok(())
+                    } else {
+                        Err("the agent's heartbeat timed out")
+                    }
+                }
             };
             if let Err(end) = step {
                 return end;
@@ -286,7 +302,18 @@ impl Connection {
     async fn send_names(&mut self) -> Result<(), End> {
         let all = self.names.borrow_and_update().clone();
         match self.told_names.news(&all, self.region.as_ref()) {
-            Some(names) => self.send(controller_message::Message::Names(names)).await,
+            Some(names::News::Pieces(pieces)) => {
+                for piece in pieces {
+                    if piece.has_more {
+                        let room = self.outbound.reserve_many(SESSION_QUEUE - QUEUED_PIECES + 1);
+                        let room = tokio::time::timeout(SEND_TIMEOUT, room).await;
+                        drop(room.map_err(|_| "the agent is not reading messages")?);
+                    }
+                    self.send(controller_message::Message::NamesUpdate(piece)).await?;
+                }
+                Ok(())
+            }
+            Some(names::News::Legacy(names)) => self.send(controller_message::Message::Names(*names)).await,
             None => Ok(()),
         }
     }

@@ -1,68 +1,67 @@
-//! What tasks ask for by name: made once for all sessions of this controller, each of which tells its agent what is new.
+//! DNS names: followed once for all sessions of this controller, each of which sends its agent what it lacks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use berth_model::core::id::Region;
-use berth_model::route53;
-use berth_model::servicediscovery::view::dns::Names;
+use berth_model::servicediscovery::view::follower::Follower;
+use berth_model::servicediscovery::view::table::{Table, Update};
+use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 use tokio::time::sleep;
 
 use super::Sessions;
 
-/// Changes within this time are told together.
-const PACE: Duration = Duration::from_millis(50);
+/// The names of each region; `None` is the deployment's own. A region is missing until its names are computed.
+pub(super) type All = Arc<BTreeMap<Option<Region>, Table>>;
 
-/// What all sessions share.
-pub(super) type All = Arc<Directory>;
-
-/// The names of the deployment.
+/// What one session's agent has of the names.
 #[derive(Default)]
-pub(super) struct Directory {
-    /// Those of each region that has any; `None` is the deployment's own.
-    regions: BTreeMap<Option<Region>, Arc<Names>>,
-    /// The name of the deployment's own region.
-    home: String,
-    hosted: route53::Tables,
+pub(super) enum Told {
+    /// It has no resolver.
+    #[default]
+    Uninterested,
+    /// It has the parts with these digests, from earlier sessions.
+    Resuming(BTreeMap<u32, u64>),
+    /// It has this version.
+    Following(Table),
+    /// It is too old to resume, and has this version if any.
+    Legacy(Option<Table>),
 }
 
-/// What one session said of names.
-#[derive(Default)]
-pub(super) struct Told {
-    /// The last of it.
-    last: Option<Arc<Names>>,
-    hosted: route53::Tables,
-    /// The agent answers for names.
-    is_interested: bool,
+/// What to send to an agent.
+pub(super) enum News {
+    Pieces(Update),
+    Legacy(Box<pb::Names>),
 }
+
+type Followers = BTreeMap<Option<Region>, Follower>;
 
 // === impl Told ===
 
 impl Told {
-    /// Nothing yet, to an agent that says this of itself.
+    /// What an agent says of itself.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
-        Self { is_interested: hello.takes_names, ..Self::default() }
+        match &hello.resume {
+            _ if !hello.takes_names => Self::Uninterested,
+            Some(resume) => Self::Resuming(resume.names.clone()),
+            None => Self::Legacy(None),
+        }
     }
 
-    /// What the session says now, if anything.
-    pub(super) fn news(&mut self, all: &All, region: Option<&Region>) -> Option<pb::Names> {
-        if !self.is_interested {
-            return None;
-        }
-        let now = all.regions.get(&region.cloned()).cloned().unwrap_or_default();
-        let mut news = match &self.last {
-            Some(last) if Arc::ptr_eq(last, &now) => None,
-            Some(last) => now.news(last),
-            None => Some(now.whole()),
+    /// What the session sends now, if anything.
+    pub(super) fn news(&mut self, all: &All, region: Option<&Region>) -> Option<News> {
+        let now = all.get(&region.cloned())?;
+        let (news, told) = match self {
+            Self::Uninterested => return None,
+            Self::Resuming(known) => (Some(News::Pieces(now.resume(known))), Self::Following(now.clone())),
+            Self::Following(told) => (now.since(told).map(News::Pieces), Self::Following(now.clone())),
+            Self::Legacy(told) => {
+                let names = now.expanded_since(told.as_ref());
+                (names.map(|names| News::Legacy(Box::new(names))), Self::Legacy(Some(now.clone())))
+            }
         };
-        if !all.hosted.is_identical(&self.hosted) {
-            let message = news.get_or_insert_with(|| now.unchanged());
-            all.hosted.add_news(&self.hosted, region.map_or(all.home.as_str(), Region::as_str), message);
-            self.hosted.clone_from(&all.hosted);
-        }
-        self.last = Some(now);
+        *self = told;
         news
     }
 }
@@ -70,32 +69,54 @@ impl Told {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Keeps the names that sessions tell up to date until the feed ends. Load balancers have theirs in `domain`.
+    /// Keeps the names that sessions send up to date until the feed ends. Load balancers have theirs in `domain`.
     pub async fn follow_names(self, domain: String) {
-        let mut views = self.consensus.feed().views();
+        let (mut views, mut followers) = (self.consensus.feed().views(), Followers::new());
         loop {
             let view = views.borrow_and_update().clone();
-            let named = view.every_region().filter(|state| {
-                state.discovery().names().next().is_some() || state.elb().balancers().next().is_some()
-            });
-            let before = Arc::clone(&self.names.borrow());
-            let all = named.map(|state| {
-                let (region, now) =
-                    (state.region().cloned(), Names::of(state).guarded(state).with_balancers(state, &domain));
-                let same = before.regions.get(&region).filter(|before| ***before == now).cloned();
-                (region, same.unwrap_or_else(|| Arc::new(now)))
-            });
-            let (home, hosted) = (view.scope().region.clone(), view.route53().clone());
-            let all = Directory { regions: all.collect(), home, hosted };
-            self.names.send_if_modified(|known| {
-                let is_same = known.regions == all.regions && known.hosted.is_identical(&all.hosted);
-                *known = Arc::new(all);
-                !is_same
-            });
-            sleep(PACE).await;
+            if !is_current(&followers, &view) {
+                // The first round computes every name, which takes too long for the threads that run consensus.
+                let domain = domain.clone();
+                followers = match tokio::task::spawn_blocking(move || follow(followers, &view, &domain)).await
+                {
+                    Ok(followers) => followers,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Err(_shutting_down) => return,
+                };
+                self.publish_names(&followers);
+            }
+            sleep(self.broadcast_pause()).await;
             if views.changed().await.is_err() {
                 return;
             }
         }
     }
+
+    fn publish_names(&self, followers: &Followers) {
+        let all = followers.iter().map(|(region, follower)| (region.clone(), follower.table().clone()));
+        let all: All = Arc::new(all.collect());
+        self.names.send_if_modified(|known| {
+            let is_same =
+                all.iter().all(|(region, now)| known.get(region).is_some_and(|it| it.is_identical(now)));
+            *known = all;
+            !is_same
+        });
+    }
+}
+
+fn is_current(followers: &Followers, view: &State) -> bool {
+    let is_followed = |region: &State| {
+        followers.get(&region.region().cloned()).is_some_and(|it| it.is_current(region, view.route53()))
+    };
+    view.every_region().count() == followers.len() && view.every_region().all(is_followed)
+}
+
+fn follow(mut followers: Followers, view: &State, domain: &str) -> Followers {
+    let next = |region: &State| {
+        let key = region.region().cloned();
+        let mut follower = followers.remove(&key).unwrap_or_else(|| Follower::new(domain));
+        follower.follow(region, view.route53());
+        (key, follower)
+    };
+    view.every_region().map(next).collect()
 }

@@ -1,6 +1,7 @@
 //! Where tasks with addresses of their own are, and who may talk to whom: followed once for all sessions of this
 //! controller, each of which tells its agent what that needs of it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use berth_model::core::id::{InstanceId, Region};
@@ -22,6 +23,10 @@ pub(super) struct Told {
     takes_deltas: bool,
     /// The agent has no use for it.
     is_ignored: bool,
+    /// The agent can resume, so it is sent digests.
+    takes_digests: bool,
+    /// The digests in its hello, until it was sent what differs from them.
+    resumed: Option<BTreeMap<String, u64>>,
 }
 
 // === impl Told ===
@@ -29,7 +34,13 @@ pub(super) struct Told {
 impl Told {
     /// Nothing yet, to an agent that says this of itself.
     pub(super) fn greeted(hello: &pb::Hello) -> Self {
-        Self { last: None, takes_deltas: hello.takes_network_deltas, is_ignored: hello.ignores_network }
+        Self {
+            last: None,
+            takes_deltas: hello.takes_network_deltas,
+            is_ignored: hello.ignores_network,
+            takes_digests: hello.resume.is_some(),
+            resumed: hello.resume.as_ref().map(|resume| resume.network.clone()),
+        }
     }
 
     /// What the session says now that the network is so, if anything.
@@ -42,17 +53,31 @@ impl Told {
         if self.is_ignored {
             return None;
         }
-        let whole = || fleet.whole(region, instance).map(Message::Network);
-        let message = match &self.last {
-            None => whole(),
-            Some(last) => match fleet.news(last, region, instance) {
-                Some(News::Delta(delta)) if self.takes_deltas => Some(Message::NetworkDelta(delta)),
-                Some(News::Delta(_) | News::Whole(_)) => whole(),
-                None => None,
-            },
+        let news = if let Some(known) = &self.resumed {
+            let news = fleet.resume(known, region, instance)?;
+            self.resumed = None;
+            Some(news)
+        } else {
+            self.since_last(&fleet, region, instance)
         };
         self.last = Some(fleet);
-        message
+        news.map(|news| match news {
+            News::Whole(whole) => Message::Network(whole),
+            News::Delta(delta) => Message::NetworkDelta(delta),
+        })
+    }
+
+    fn since_last(&self, fleet: &Fleet, region: Option<&Region>, instance: InstanceId) -> Option<News> {
+        let news = match &self.last {
+            Some(last) => Some(fleet.news(last, region, instance)?),
+            None => None,
+        };
+        let news = news.filter(|_| self.takes_deltas);
+        let mut news = news.or_else(|| fleet.whole(region, instance).map(News::Whole))?;
+        if self.takes_digests {
+            fleet.add_digests(&mut news, region, instance);
+        }
+        Some(news)
     }
 }
 
@@ -64,12 +89,14 @@ impl Sessions {
         let (view, mut changes) = feed.subscribe();
         let mut fleet = Fleet::of(&view, self.addressing);
         self.fleet.send_replace(Arc::new(fleet.clone()));
+        let mut not_before = Instant::now();
         while let Ok(event) = changes.next().await {
             if !follow(&mut fleet, &feed, event) {
                 continue;
             }
             // Changes come in bursts: agents hear of each burst once.
-            let is_over = gather(&mut fleet, &feed, &mut changes).await;
+            let is_over = gather(&mut fleet, &feed, &mut changes, not_before).await;
+            not_before = Instant::now() + self.broadcast_pause();
             self.fleet.send_replace(Arc::new(fleet.clone()));
             if is_over {
                 return;
@@ -79,8 +106,8 @@ impl Sessions {
 }
 
 /// Follows what else comes until a pause is over, or the feed: then it is true.
-async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription) -> bool {
-    let pause = Instant::now() + NETWORK_PAUSE;
+async fn gather(fleet: &mut Fleet, feed: &Feed, changes: &mut Subscription, not_before: Instant) -> bool {
+    let pause = not_before.max(Instant::now() + NETWORK_PAUSE);
     while Instant::now() < pause {
         // Cancel-safe: what was not returned stays in the subscription.
         match tokio::time::timeout_at(pause, changes.next()).await {

@@ -58,8 +58,15 @@ fn apply(state: &mut State, command: Command) {
     state.apply(state.revision() + 1, &envelope).reply.unwrap();
 }
 
+/// A state with the cluster of [`join`].
+pub(super) fn fleet_state() -> State {
+    let mut state = State::default();
+    apply(&mut state, Command::CreateCluster(cluster()));
+    state
+}
+
 /// Registers an instance that gives its tasks addresses.
-fn join(state: &mut State, number: u8) -> InstanceId {
+pub(super) fn join(state: &mut State, number: u8) -> InstanceId {
     let able = ecs::Attribute { name: Some(TASK_ENI.to_owned()), ..ecs::Attribute::default() };
     let hello = pb::Hello {
         container_instance_id: format!("{number:02}").repeat(16),
@@ -77,8 +84,7 @@ fn join(state: &mut State, number: u8) -> InstanceId {
 #[test]
 fn an_agent_hears_what_changed_of_the_network_or_all_of_it_if_that_is_what_it_understands() {
     use controller_message::Message;
-    let mut state = State::default();
-    apply(&mut state, Command::CreateCluster(cluster()));
+    let mut state = fleet_state();
     let id = join(&mut state, 1);
     let alone = Arc::new(Fleet::of(&state, Addressing::DEFAULT));
     join(&mut state, 2);
@@ -99,4 +105,34 @@ fn an_agent_hears_what_changed_of_the_network_or_all_of_it_if_that_is_what_it_un
     }
     let mut told = Told::greeted(&pb::Hello { ignores_network: true, ..hello() });
     assert_eq!(told.news(two, None, id), None, "it has no use for it");
+}
+
+#[test]
+fn an_agent_that_resumes_is_not_sent_the_network_again() {
+    use controller_message::Message;
+    let mut state = fleet_state();
+    let id = join(&mut state, 1);
+    join(&mut state, 2);
+    let greet = |network| {
+        let resume = Some(pb::Resume { network, ..Default::default() });
+        let mut told = Told::greeted(&pb::Hello { takes_network_deltas: true, resume, ..hello() });
+        let not_started = Arc::new(Fleet::new(Addressing::DEFAULT));
+        assert_eq!(told.news(not_started, None, id), None);
+        told.news(Arc::new(Fleet::of(&state, Addressing::DEFAULT)), None, id)
+    };
+    let Some(Message::Network(whole)) = greet(Default::default()) else { panic!("nothing whole") };
+    assert_eq!(whole.peers.len(), 1);
+    let nothing = pb::FleetNetworkDelta { generation: whole.generation, ..Default::default() };
+    assert_eq!(greet(whole.digests), Some(Message::NetworkDelta(nothing)));
+}
+
+#[test]
+fn a_controller_that_has_not_computed_the_names_does_not_erase_those_of_an_agent() {
+    for resume in [None, Some(pb::Resume::default())] {
+        let mut told = names::Told::greeted(&pb::Hello { takes_names: true, resume, ..hello() });
+        assert!(told.news(&names::All::default(), None).is_none());
+        let computed = Arc::new([(None, Default::default())].into());
+        assert!(told.news(&computed, None).is_some());
+        assert!(told.news(&computed, None).is_none(), "it has them");
+    }
 }

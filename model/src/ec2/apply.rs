@@ -23,15 +23,17 @@ pub(crate) fn put(context: &mut Context<'_>, group: &SecurityGroup) -> Reply {
             return Err(Rejection::Stale { seen: 0, current: 1 });
         }
     }
-    context.state.security_groups.insert(group.id.clone(), Arc::new(group.clone()));
+    if let Some(old) = context.state.security_groups.insert(group.id.clone(), Arc::new(group.clone())) {
+        context.state.index.remove_group(&old);
+    }
+    context.state.index.add_group(group);
     context.changed(Change::SecurityGroup(group.id.clone()));
     APPLIED
 }
 
 pub(crate) fn delete(context: &mut Context<'_>, id: &str) -> Reply {
-    if context.state.security_groups.remove(id).is_none() {
-        return Err(gone("security group", id));
-    }
+    let group = context.state.security_groups.remove(id).ok_or_else(|| gone("security group", id))?;
+    context.state.index.remove_group(&group);
     context.changed(Change::SecurityGroup(id.to_owned()));
     APPLIED
 }

@@ -30,7 +30,8 @@ impl State {
 
     /// The security group with this name in a VPC, `None` being the default VPC.
     pub fn group_named(&self, vpc_id: Option<&str>, name: &str) -> Option<&SecurityGroup> {
-        self.security_groups().find(|group| group.name == name && group.vpc_id.as_deref() == vpc_id)
+        let named = self.index.groups_by_name.get(name)?.iter().filter_map(|id| self.security_groups.get(id));
+        named.map(AsRef::as_ref).find(|group| group.vpc_id.as_deref() == vpc_id)
     }
 
     /// As [`Self::security_group`], but also finds the default group of the default VPC while it has no record.

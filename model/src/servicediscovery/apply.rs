@@ -25,7 +25,9 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             if name.owner.is_none() && !instances::of(context.state, name).is_empty() {
                 return Err(name_in_use().into());
             }
-            context.state.discovery.names.remove(id);
+            if let Some(name) = context.state.discovery.names.remove(id) {
+                context.state.index.remove_name(&name);
+            }
         }
         Change::PutInstance { name, id, instance } => put_instance(context, name, id, instance)?,
         Change::DeleteInstance { name, id } => {
@@ -76,7 +78,10 @@ fn put_name(context: &mut Context<'_>, name: &Name) -> Result<(), Rejection> {
     let (instances, instances_at) =
         known.map(|known| (known.instances.clone(), known.instances_at)).unwrap_or_default();
     let next = Name { instances, instances_at, ..name.clone() };
-    context.state.discovery.names.insert(name.id.clone(), Arc::new(next));
+    if let Some(old) = context.state.discovery.names.insert(name.id.clone(), Arc::new(next)) {
+        context.state.index.remove_name(&old);
+    }
+    context.state.index.add_name(name);
     Ok(())
 }
 

@@ -1,13 +1,16 @@
 //! Read-only queries on the state of Cloud Map.
 
-use crate::servicediscovery::Tables;
+use crate::core::id::ServiceKey;
+use crate::servicediscovery::{Name, Tables};
 use crate::state::State;
 
 pub mod alias;
 pub mod connect;
 pub mod dns;
 mod egress;
+pub mod follower;
 pub mod instances;
+pub mod table;
 
 // === impl State ===
 
@@ -15,5 +18,11 @@ impl State {
     /// Namespaces and names.
     pub fn discovery(&self) -> &Tables {
         &self.discovery
+    }
+
+    /// The Cloud Map services that belong to an ECS service, by id.
+    pub fn names_of_service<'a>(&'a self, key: &ServiceKey) -> impl Iterator<Item = &'a Name> + use<'a> {
+        let ids = self.index.names_by_owner.get(key);
+        ids.into_iter().flatten().filter_map(|id| self.discovery.name(id))
     }
 }

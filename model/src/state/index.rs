@@ -6,8 +6,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use crate::core::id::{ClusterName, InstanceId, ServiceKey, TaskId};
+use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
+use crate::servicediscovery::Name;
 
 /// Keys by what refers to them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -27,6 +29,10 @@ pub(crate) struct Index {
     pub(crate) tasks_by_address: OrdSet<(Ipv4Addr, TaskId)>,
     /// DAEMON services, which every placement asks for.
     pub(crate) daemons: OrdSet<ServiceKey>,
+    /// The ids of the security groups with each name, which is unique only in a VPC.
+    pub(crate) groups_by_name: OrdMap<String, OrdSet<String>>,
+    /// The ids of the Cloud Map services that belong to an ECS service.
+    pub(crate) names_by_owner: OrdMap<ServiceKey, OrdSet<String>>,
 }
 
 // === impl Index ===
@@ -37,6 +43,26 @@ impl Index {
             self.daemons.insert(service.key.clone());
         } else {
             self.daemons.remove(&service.key);
+        }
+    }
+
+    pub(crate) fn add_group(&mut self, group: &SecurityGroup) {
+        self.groups_by_name.entry(group.name.clone()).or_default().insert(group.id.clone());
+    }
+
+    pub(crate) fn remove_group(&mut self, group: &SecurityGroup) {
+        remove_from(&mut self.groups_by_name, &group.name, &group.id);
+    }
+
+    pub(crate) fn add_name(&mut self, name: &Name) {
+        if let Some(owner) = &name.owner {
+            self.names_by_owner.entry(owner.clone()).or_default().insert(name.id.clone());
+        }
+    }
+
+    pub(crate) fn remove_name(&mut self, name: &Name) {
+        if let Some(owner) = &name.owner {
+            remove_from(&mut self.names_by_owner, owner, &name.id);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! It follows the state change by change. Its tables are persistent, so what differs between two of them is found
 //! without a look at the rest, and an agent hears of that alone: a fleet is as large as it likes, and whoever joins it
-//! costs each of the others one line.
+//! costs each of the others one line. An agent that reconnects resumes from digests (`resume`).
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,12 @@ use crate::state::State;
 
 mod groups;
 pub mod merge;
+mod resume;
 #[cfg(test)]
 mod tests;
 mod vpcs;
 
-pub use merge::merge;
+pub use merge::{merge, merge_digests};
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,6 +35,8 @@ pub struct Fleet {
     revision: Revision,
     addressing: Addressing,
     places: OrdMap<InstanceId, Place>,
+    /// The checksum of `places`.
+    places_sum: u64,
     regions: BTreeMap<Option<Region>, Groups>,
     vpcs: BTreeMap<Option<Region>, Vpcs>,
 }
@@ -56,6 +59,7 @@ impl Fleet {
             revision: 0,
             addressing,
             places: OrdMap::new(),
+            places_sum: 0,
             regions: BTreeMap::new(),
             vpcs: BTreeMap::new(),
         }
@@ -76,23 +80,30 @@ impl Fleet {
 
     /// Follows what a revision changed in a region, of which this is the state then or later. Whether it matters here.
     pub fn follow(&mut self, region: &State, revision: Revision, changes: &[Change]) -> bool {
-        let (key, mut is_touched) = (region.region().cloned(), false);
+        let key = region.region().cloned();
+        let mut is_touched = self.follow_groups(region) | self.follow_vpcs(region);
         for change in changes {
             is_touched |= match change {
                 Change::Instance { id, .. } => {
                     let groups = self.regions.get_mut(&key);
                     let is_member = groups.is_some_and(|groups| groups.follow_host(region, *id));
-                    self.follow_instance(region, *id) || is_member
+                    let is_moved = self.follow_instance(region, *id);
+                    if let Some(vpcs) = self.vpcs.get_mut(&key).filter(|_| is_moved) {
+                        vpcs.follow_all(region, region.tasks_on(*id));
+                    }
+                    is_moved || is_member
                 }
                 Change::Task { id, .. } => {
                     let is_in_vpc = self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow(region, *id));
                     self.regions.get_mut(&key).is_some_and(|groups| groups.follow(region, *id)) || is_in_vpc
                 }
-                Change::SecurityGroup(_) => self.follow_groups(region),
-                Change::Vpc => self.follow_vpcs(region),
-                Change::Cluster(_)
+                Change::Service(service) => {
+                    self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow_service(region, service))
+                }
+                Change::SecurityGroup(_)
+                | Change::Vpc
+                | Change::Cluster(_)
                 | Change::TaskDefinition(_)
-                | Change::Service(_)
                 | Change::Manifest(_)
                 | Change::AccessKey(_)
                 | Change::Alarm(_)
@@ -101,9 +112,6 @@ impl Fleet {
                 | Change::Job(_)
                 | Change::History => false,
             };
-        }
-        if changes.iter().any(|change| matches!(change, Change::Service(_))) {
-            is_touched |= self.vpcs.get_mut(&key).is_some_and(|vpcs| vpcs.follow_services(region));
         }
         // What was changed before the state that this began with may be told again.
         self.revision = self.revision.max(revision);
@@ -131,43 +139,44 @@ impl Fleet {
         if self.places.get(&id) == place.as_ref() {
             return false;
         }
-        match place {
+        let before = match place {
             Some(place) => self.places.insert(id, place),
             None => self.places.remove(&id),
         };
+        let [before, now] = [before, place].map(|place| place.as_ref().map_or(0, resume::hash_of_place));
+        self.places_sum = self.places_sum.wrapping_sub(before).wrapping_add(now);
         true
     }
 
-    /// Rules may have changed, and whom a name means.
+    /// Rules may have changed, and whom a name means. Takes constant time if they have not.
     fn follow_groups(&mut self, region: &State) -> bool {
-        let (key, groups) = (region.region().cloned(), Groups::of(region));
-        if self.regions.get(&key) == groups.as_ref() {
-            return false;
+        let key = region.region().cloned();
+        if region.security_groups.is_empty() {
+            return self.regions.remove(&key).is_some();
         }
-        match groups {
-            Some(groups) => self.regions.insert(key, groups),
-            None => self.regions.remove(&key),
-        };
+        if let Some(groups) = self.regions.get_mut(&key) {
+            return groups.follow_rules(region);
+        }
+        self.regions.insert(key, Groups::of(region));
         true
     }
 
+    /// The same for subnets and load balancers.
     fn follow_vpcs(&mut self, region: &State) -> bool {
-        let (key, vpcs) = (region.region().cloned(), Vpcs::of(region));
-        if self.vpcs.get(&key) == vpcs.as_ref() {
-            return false;
+        let key = region.region().cloned();
+        if !region.vpcs().has_resources() {
+            return self.vpcs.remove(&key).is_some();
         }
-        match vpcs {
-            Some(vpcs) => self.vpcs.insert(key, vpcs),
-            None => self.vpcs.remove(&key),
-        };
+        if let Some(vpcs) = self.vpcs.get_mut(&key) {
+            return vpcs.follow_resources(region);
+        }
+        self.vpcs.insert(key, Vpcs::of(region));
         true
     }
 
     /// What the agent of an instance needs of it; none when its tasks have no addresses.
     pub fn whole(&self, region: Option<&Region>, instance: InstanceId) -> Option<pb::FleetNetwork> {
         let own = self.places.get(&instance)?;
-        // An agent that knows nothing of encryption has no way to anybody either.
-        let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
         let groups = self.groups(region).map(|groups| groups.whole(instance));
         let mut network = pb::FleetNetwork {
             generation: self.revision,
@@ -175,7 +184,7 @@ impl Fleet {
             overlay_only: self.addressing.overlay_only,
             encrypted: self.addressing.encrypted,
             block: own.block.to_string(),
-            peers: others.filter_map(|(_, place)| self.peer(place)).collect(),
+            peers: self.peers_of(instance, own),
             security_groups: groups.unwrap_or_default(),
             ..pb::FleetNetwork::default()
         };
@@ -207,6 +216,12 @@ impl Fleet {
 
     fn groups(&self, region: Option<&Region>) -> Option<&Groups> {
         self.regions.get(&region.cloned())
+    }
+
+    fn peers_of(&self, instance: InstanceId, own: &Place) -> Vec<pb::NetworkPeer> {
+        // An agent that knows nothing of encryption has no way to anybody either.
+        let others = self.places.iter().filter(|(id, _)| **id != instance && self.addressing.connects(own));
+        others.filter_map(|(_, place)| self.peer(place)).collect()
     }
 
     /// An instance as others see it; none when they cannot reach it.

@@ -14,6 +14,7 @@ use tracing::warn;
 use self::load_balancers::Counted;
 use self::points::Points;
 use self::usage::Minute;
+use crate::limits::METRIC_BATCH_BYTES;
 use crate::raft::Consensus;
 use crate::samples::Samples;
 use crate::store::metrics::{MetricStore, minute};
@@ -55,30 +56,67 @@ pub async fn observe(store: MetricStore, consensus: Consensus, samples: Samples,
         let now = minute(Timestamp::from_unix_ms(clock.unix_ms()));
         let view = consensus.view();
         let reports = heard.reports();
-        if let Some(points) = seen.end(now, &view, &reports) {
+        // A look at tens of thousands of tasks takes too long for the threads that run consensus.
+        let samples = samples.clone();
+        let looking = tokio::task::spawn_blocking(move || {
+            let points = seen.end(now, &view, &reports);
+            seen.look(&view, &samples, &reports);
+            (seen, points)
+        });
+        let points;
+        (seen, points) = match looking.await {
+            Ok(looked) => looked,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_shutting_down) => return,
+        };
+        if let Some(points) = points {
             let request = peer::StoreMetricsRequest { points, is_whole: true };
             let left_out = spread(&store, &consensus, request).await;
             if left_out > 0 {
                 warn!(left_out, "metric limit reached; dropping new metrics");
             }
         }
-        seen.look(&view, &samples, &reports);
     }
 }
 
 /// Has every controller keep minutes. One that does not answer asks for them later.
 pub async fn spread(store: &MetricStore, consensus: &Consensus, request: peer::StoreMetricsRequest) -> usize {
-    let left_out = store.store(&request);
+    let batches = batches(request);
+    let mut left_out = 0;
+    for batch in &batches {
+        left_out += store.store(batch);
+        if batches.len() > 1 {
+            tokio::task::yield_now().await;
+        }
+    }
     let others = consensus.members().into_iter().filter(|member| member.id != consensus.id());
-    let sent =
-        others.map(|other| {
-            let (mut client, request) = (consensus.peer_at(&other.address), request.clone());
-            async move {
-                timeout(PATIENCE, client.store_metrics(request)).await.is_ok_and(|answer| answer.is_ok())
+    let sent = others.map(|other| {
+        let (mut client, batches) = (consensus.peer_at(&other.address), &batches);
+        async move {
+            for batch in batches {
+                if !matches!(timeout(PATIENCE, client.store_metrics(batch.clone())).await, Ok(Ok(_))) {
+                    return;
+                }
             }
-        });
+        }
+    });
     join_all(sent).await;
     left_out
+}
+
+/// A minute of a large fleet does not fit into one message between controllers.
+fn batches(request: peer::StoreMetricsRequest) -> Vec<peer::StoreMetricsRequest> {
+    let (mut batches, mut points, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for point in request.points {
+        if bytes >= METRIC_BATCH_BYTES {
+            batches.push(std::mem::take(&mut points));
+            bytes = 0;
+        }
+        bytes += prost::Message::encoded_len(&point);
+        points.push(point);
+    }
+    let batch = |points| peer::StoreMetricsRequest { points, is_whole: request.is_whole };
+    batches.into_iter().chain([points]).map(batch).collect()
 }
 
 // === impl Seen ===
@@ -116,5 +154,23 @@ impl Seen {
         self.counted.meet(reports);
         self.invocations.meet(view);
         view.every_region().for_each(|region| self.current.look(region, samples));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::limits::PEER_MESSAGE_BYTES;
+
+    #[test]
+    fn a_large_minute_is_sent_in_messages_that_other_controllers_accept() {
+        let point = |minute| peer::MetricPoint { name: "m".repeat(1_000), minute, ..Default::default() };
+        let request = peer::StoreMetricsRequest { points: (0..9_000).map(point).collect(), is_whole: true };
+        assert!(request.encoded_len() > PEER_MESSAGE_BYTES);
+        let batches = batches(request.clone());
+        assert!(batches.iter().all(|batch| batch.is_whole && batch.encoded_len() < PEER_MESSAGE_BYTES));
+        assert!(batches.into_iter().flat_map(|batch| batch.points).eq(request.points));
     }
 }

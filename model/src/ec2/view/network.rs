@@ -77,8 +77,7 @@ pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     if !subnets.any(|(_, subnet)| subnet.cidr.is_some_and(|cidr| block.holds(cidr))) {
         return vec![block];
     }
-    let is_ambiguous = vpc_block(view, vpc_id, block).is_some() && host_network(view, block).is_some();
-    let literal = Some(block).filter(|_| !is_ambiguous);
+    let literal = Some(block).filter(|_| !is_ambiguous(view, vpc_id, block));
     let member = |task: &Task| {
         let interface = task.scheduling.interface.as_ref().filter(|it| it.vpc_id == vpc_id)?;
         let address =
@@ -87,6 +86,11 @@ pub fn meaning(view: &State, vpc_id: &str, block: Block) -> Vec<Block> {
     };
     let members = view.tasks().filter(|task| !task.is_stopped()).filter_map(|task| member(task));
     members.chain(literal).collect()
+}
+
+/// Whether a block is part of a VPC, and hosts use the same addresses.
+pub(crate) fn is_ambiguous(view: &State, vpc_id: &str, block: Block) -> bool {
+    vpc_block(view, vpc_id, block).is_some() && host_network(view, block).is_some()
 }
 
 /// The security groups of tasks with this configuration: in a created VPC, its default group if none are named.

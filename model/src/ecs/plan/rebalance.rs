@@ -10,6 +10,7 @@
 //! * Only a service that is steady is looked at, and only when it and its instances have been so for a while.
 //! * At most a tenth of a service moves at a time (always one), and at most so many tasks of a cluster.
 //! * A task stays with its capacity provider, and the tasks of each provider are spread on their own.
+//! * Trying to place a task takes a look at every instance, so a round tries only a few uneven services. They take turns.
 //! * What would be planned now is [`propose`], which changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ use crate::plan::{Plan, Policy};
 use crate::state::State;
 use crate::volume;
 
-use spread::Spread;
+use spread::{Hosts, Spread};
 
 mod spread;
 
@@ -94,6 +95,7 @@ pub fn propose(
 ) -> Proposal {
     let mut proposal = Proposal::default();
     let mut budget = policy.rebalance_moves.saturating_sub(on_the_move(view, cluster));
+    let (mut hosts, mut uneven) = (Hosts::default(), Vec::new());
     for service in view.services_in(cluster).filter(|service| service.status == ServiceStatus::Active) {
         let is_asked = match scope {
             Scope::Automatic => service.is_rebalanced(),
@@ -109,17 +111,30 @@ pub fn propose(
             continue;
         }
         let examined = Examined { view, service, now, policy };
-        match examined.moves(scope, budget) {
-            Ok(moves) => {
-                budget -= u32::try_from(moves.len()).unwrap_or(budget).min(budget);
-                proposal.moves.extend(moves);
-            }
+        match examined.uneven(scope, &mut hosts) {
+            Ok(pools) => uneven.push((examined, pools)),
             Err(Held { why, until }) => {
                 proposal.next_look = earliest(proposal.next_look, until);
                 proposal.held_back.push((service.key.clone(), why));
             }
         }
     }
+    if scope == Scope::Automatic && uneven.len() > SERVICES_PER_TURN {
+        let turn = usize::try_from(now.unix_ms() / TURN_MS).unwrap_or(0) % uneven.len();
+        let first = turn * SERVICES_PER_TURN % uneven.len();
+        uneven.rotate_left(first);
+        uneven.truncate(SERVICES_PER_TURN);
+    }
+    for (examined, pools) in uneven {
+        match examined.moves(pools, budget) {
+            Ok(moves) => {
+                budget -= u32::try_from(moves.len()).unwrap_or(budget).min(budget);
+                proposal.moves.extend(moves);
+            }
+            Err(why) => proposal.held_back.push((examined.service.key.clone(), why.to_owned())),
+        }
+    }
+    proposal.held_back.sort();
     proposal
 }
 
@@ -179,6 +194,14 @@ struct Examined<'a> {
     policy: &'a Policy,
 }
 
+/// The tasks of a service with one capacity provider, which are not spread evenly.
+struct Uneven<'a> {
+    definition: &'a TaskDefinition,
+    rules: PlacementRules,
+    tasks: Vec<&'a Task>,
+    spread: Spread<'a>,
+}
+
 /// Why a service is left as it is, and when that may be over.
 struct Held {
     why: String,
@@ -188,7 +211,7 @@ struct Held {
 // === impl Examined ===
 
 impl<'a> Examined<'a> {
-    fn moves(&self, scope: Scope<'_>, budget: u32) -> Result<Vec<Move>, Held> {
+    fn uneven(&self, scope: Scope<'_>, hosts: &mut Hosts<'a>) -> Result<Vec<Uneven<'a>>, Held> {
         let held = |why: &str| Err(Held { why: why.to_owned(), until: None });
         let service = self.service;
         if let Some(why) = hindrance(service) {
@@ -204,32 +227,42 @@ impl<'a> Examined<'a> {
         let launching = Launching::of(self.view, service, primary.id);
         let of_pool = |pool| {
             let tasks: Vec<&'a Task> = tasks.iter().copied().filter(|task| task.pool() == pool).collect();
-            let spread = Spread::take(self.view, service, pool, &tasks);
-            (!spread.is_even()).then(|| (launching.rules(pool), tasks, spread))
+            let spread = Spread::take(self.view, service, (&mut *hosts, pool), &tasks);
+            (!spread.is_even()).then(|| Uneven {
+                definition,
+                rules: launching.rules(pool).into_owned(),
+                tasks,
+                spread,
+            })
         };
         let uneven: Vec<_> = launching.pools().into_iter().filter_map(of_pool).collect();
         if uneven.is_empty() {
             return held("its tasks are spread evenly");
         }
         if scope == Scope::Automatic
-            && let Some(until) = self.unrest(&tasks).filter(|until| *until > self.now)
+            && let Some(until) = self.unrest(&tasks, hosts).filter(|until| *until > self.now)
         {
             return Err(Held {
                 why: "it is waiting for a period without changes".to_owned(),
                 until: Some(until),
             });
         }
+        Ok(uneven)
+    }
+
+    fn moves(&self, uneven: Vec<Uneven<'a>>, budget: u32) -> Result<Vec<Move>, &'static str> {
+        let service = self.service;
         let room = service.bounds.ceiling(service.desired_count).saturating_sub(service.desired_count);
         let share = (service.desired_count / 10).max(1);
         if budget == 0 {
-            return held("the cluster has reached its limit of concurrent task moves");
+            return Err("the cluster has reached its limit of concurrent task moves");
         }
         let most = usize::try_from(share.min(room).min(budget)).unwrap_or(usize::MAX);
         let mut moves = Vec::new();
-        for (rules, tasks, spread) in uneven {
+        for Uneven { definition, rules, tasks, spread } in uneven {
             moves.extend(self.choose((definition, &rules), &tasks, spread, most - moves.len()));
         }
-        if moves.is_empty() { held("no possible move would improve the spread") } else { Ok(moves) }
+        if moves.is_empty() { Err("no possible move would improve the spread") } else { Ok(moves) }
     }
 
     fn wanted(&self) -> usize {
@@ -244,10 +277,9 @@ impl<'a> Examined<'a> {
     }
 
     /// Until when the service or its instances are too young to be judged.
-    fn unrest(&self, tasks: &[&Task]) -> Option<Timestamp> {
+    fn unrest(&self, tasks: &[&Task], hosts: &mut Hosts<'a>) -> Option<Timestamp> {
         let started = tasks.iter().filter_map(|task| task.observed.started_at).max();
-        let instances = fargate::hosts_of(self.view, self.service).filter(|one| one.takes_tasks());
-        let joined = instances.map(|instance| instance.connected_at).max();
+        let joined = hosts.last_joined(self.view, self.service);
         started.max(joined).map(|at| at.plus(self.policy.rebalance_after))
     }
 
@@ -328,6 +360,10 @@ impl<'a> Examined<'a> {
         placer.decide(needs).ok()
     }
 }
+
+/// Uneven services that an automatic round tries to improve, and for how long it is their turn: the reconciler's period.
+const SERVICES_PER_TURN: usize = 32;
+const TURN_MS: i64 = 5_000;
 
 /// Instances from which a task is tried for one move; the others have fewer tasks of the service.
 const CANDIDATES: usize = 8;

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use berth_proto::agent::v1 as wire;
 use berth_proto::ecs::v1 as ecs;
 
-use super::dns::canonical;
+use super::dns::{canonical, remembered};
 use crate::core::id::ServiceKey;
+use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::service::shifting::ALL;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::{DesiredStatus, Health, Task, TaskStatus};
@@ -40,22 +41,8 @@ pub fn merge(known: &mut Vec<wire::AliasNetwork>, update: &wire::Names) {
 pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     let mut networks: BTreeMap<String, wire::AliasNetwork> = BTreeMap::new();
     for (service, name) in services(view) {
-        let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
-        let entry = wire::AliasedService {
-            names: Vec::new(),
-            address: name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
-            targets: targets(view, service).into_iter().filter_map(address).collect(),
-            tasks: tasks.filter_map(|task| address(task)).collect(),
-        };
-        for aliases in service.aliases() {
-            let Some(group) = view.security_group(aliases.security_group()) else { continue };
-            let network = networks.entry(group.id.clone()).or_insert_with(|| wire::AliasNetwork {
-                group_id: group.id.clone(),
-                group_name: group.name.clone(),
-                ..Default::default()
-            });
-            let names = aliases.names.iter().map(|name| canonical(name)).collect();
-            network.services.push(wire::AliasedService { names, ..entry.clone() });
+        for (group, entry) in entries(view, service, name) {
+            networks.entry(group.id.clone()).or_insert_with(|| network(group)).services.push(entry);
         }
     }
     if !networks.is_empty() {
@@ -64,20 +51,48 @@ pub(super) fn networks(view: &State) -> BTreeMap<String, wire::AliasNetwork> {
     networks
 }
 
+/// The network of a group, without services and members.
+pub(super) fn network(group: &SecurityGroup) -> wire::AliasNetwork {
+    wire::AliasNetwork { group_id: group.id.clone(), group_name: group.name.clone(), ..Default::default() }
+}
+
+/// A service as each of its networks lists it.
+pub(super) fn entries<'a>(
+    view: &'a State,
+    service: &Service,
+    name: &Name,
+) -> Vec<(&'a SecurityGroup, wire::AliasedService)> {
+    let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
+    let entry = wire::AliasedService {
+        names: Vec::new(),
+        address: name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+        targets: targets(view, service).into_iter().filter_map(address).collect(),
+        tasks: tasks.filter_map(|task| address(task)).collect(),
+    };
+    let in_group = |aliases: &ecs::NetworkAliases| {
+        let names = aliases.names.iter().map(|name| canonical(name)).collect();
+        Some((
+            view.security_group(aliases.security_group())?,
+            wire::AliasedService { names, ..entry.clone() },
+        ))
+    };
+    service.aliases().iter().filter_map(in_group).collect()
+}
+
 /// `ALIAS.NAMESPACE` with task addresses, for clients outside the networks and for agents that do not know virtual IP addresses.
-pub(super) fn qualified_names(view: &State) -> BTreeMap<String, Vec<wire::NamedInstance>> {
+pub(super) fn qualified_names(view: &State, service: &Service, name: &Name) -> Vec<wire::Name> {
     let instance = |task: &Task| {
         Some(wire::NamedInstance { id: task.id.to_string(), address: address(task)?, ..Default::default() })
     };
-    let mut names = BTreeMap::new();
-    for (service, name) in services(view) {
-        let Some(namespace) = view.discovery().namespace(&name.namespace) else { continue };
-        let instances: Vec<_> = targets(view, service).into_iter().filter_map(instance).collect();
-        for alias in service.aliases().iter().flat_map(|aliases| &aliases.names) {
-            names.insert(canonical(&format!("{alias}.{}", namespace.name)), instances.clone());
-        }
-    }
-    names
+    let Some(namespace) = view.discovery().namespace(&name.namespace) else { return Vec::new() };
+    let instances: Vec<_> = targets(view, service).into_iter().filter_map(instance).collect();
+    let qualified = |alias: &String| wire::Name {
+        name: canonical(&format!("{alias}.{}", namespace.name)),
+        ttls_s: remembered("A"),
+        instances: instances.clone(),
+        ..wire::Name::default()
+    };
+    service.aliases().iter().flat_map(|aliases| &aliases.names).map(qualified).collect()
 }
 
 /// The port that must accept connections before a task is RUNNING: its only port, when nothing else checks the task.
@@ -106,18 +121,19 @@ impl Service {
     }
 }
 
-fn services(view: &State) -> impl Iterator<Item = (&Service, &Name)> {
-    view.discovery().names().filter_map(|name| {
-        let service: &Service = view.service(name.owner.as_ref()?)?;
-        if service.status != ServiceStatus::Active
-            || !service.has_aliases()
-            || name.name != holder(&service.key)
-        {
-            return None;
-        }
-        let namespace = view.discovery().namespace(&name.namespace)?.arn(view.scope());
-        (service.namespace() == Some(&namespace)).then_some((service, name))
-    })
+pub(super) fn services(view: &State) -> impl Iterator<Item = (&Service, &Name)> {
+    view.discovery().names().filter_map(|name| Some((service_of(view, name)?, name)))
+}
+
+/// The service whose virtual IP address a Cloud Map service reserves, if any.
+pub(super) fn service_of<'a>(view: &'a State, name: &Name) -> Option<&'a Service> {
+    let service: &Service = view.service(name.owner.as_ref()?)?;
+    if service.status != ServiceStatus::Active || !service.has_aliases() || name.name != holder(&service.key)
+    {
+        return None;
+    }
+    let namespace = view.discovery().namespace(&name.namespace)?.arn(view.scope());
+    (service.namespace() == Some(&namespace)).then_some(service)
 }
 
 fn add_members(view: &State, networks: &mut BTreeMap<String, wire::AliasNetwork>) {

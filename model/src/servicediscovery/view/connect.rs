@@ -99,12 +99,20 @@ pub fn free_address(tables: &Tables, seed: &str) -> Option<Ipv4Addr> {
 
 /// Every port that is reached by name.
 pub fn endpoints(view: &State) -> impl Iterator<Item = Endpoint<'_>> {
-    view.discovery().names().filter_map(|name| {
-        let service = view.service(name.owner.as_ref()?).map(AsRef::as_ref)?;
-        let service = Some(service).filter(|service| service.status == ServiceStatus::Active)?;
-        let given = connected(&service.spec).iter().find(|given| discovery_name(given) == name.name)?;
-        Some(Endpoint { service, given, name })
-    })
+    view.discovery().names().filter_map(|name| endpoint(view, name))
+}
+
+/// The ports of one service that are reached by name.
+pub fn endpoints_of<'a>(view: &'a State, key: &ServiceKey) -> impl Iterator<Item = Endpoint<'a>> + use<'a> {
+    view.names_of_service(key).filter_map(|name| endpoint(view, name))
+}
+
+/// The port that a Cloud Map service stands for, if any.
+pub fn endpoint<'a>(view: &'a State, name: &'a Name) -> Option<Endpoint<'a>> {
+    let service = view.service(name.owner.as_ref()?).map(AsRef::as_ref)?;
+    let service = Some(service).filter(|service| service.status == ServiceStatus::Active)?;
+    let given = connected(&service.spec).iter().find(|given| discovery_name(given) == name.name)?;
+    Some(Endpoint { service, given, name })
 }
 
 /// What a service lets others reach, if it takes part.
@@ -129,7 +137,7 @@ pub fn places(view: &State, service: &Service, task: &Task) -> Vec<Place> {
 
 /// The names by which a service is reached, as they are shown.
 pub fn resources(view: &State, service: &Service) -> Vec<ecs::ServiceConnectServiceResource> {
-    let own = endpoints(view).filter(|endpoint| endpoint.service.key == service.key);
+    let own = endpoints_of(view, &service.key);
     let resource = |endpoint: Endpoint<'_>| ecs::ServiceConnectServiceResource {
         discovery_name: Some(endpoint.name.name.clone()),
         discovery_arn: Some(endpoint.name.arn(view.scope())),
@@ -335,8 +343,8 @@ impl State {
             Some(defaults.namespace())
         };
         let arn = service.and_then(|service| service.namespace()).or_else(cluster)?;
-        let found = self.discovery().namespaces().find(|namespace| namespace.arn(self.scope()) == arn);
-        found.map(|namespace| namespace.name.as_str())
+        let found = self.discovery().namespace(arn.rsplit('/').next()?)?;
+        (found.arn(self.scope()) == arn).then_some(found.name.as_str())
     }
 }
 

@@ -1,4 +1,6 @@
 //! What tasks are answered when they ask for a name: all names of a region, made anew from the state.
+//!
+//! Agents get the same from [`super::follower`], which computes only what changed and is tested against this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,67 +30,21 @@ pub struct Names {
 impl Names {
     /// Those that there are now.
     pub fn of(view: &State) -> Self {
-        let tables = view.discovery();
-        let zones = tables.namespaces().filter(|namespace| namespace.kind.has_records());
-        let zone = |namespace: &Namespace| wire::NameZone {
-            domain: canonical(&namespace.name),
-            ttl_s: capped(namespace.ttl_s),
-            is_shared: namespace.kind == crate::servicediscovery::Kind::Public,
-        };
         let found = instances::all(view);
-        let name = |name: &Name| {
-            let records = name.records.as_ref()?;
-            let namespace = tables.namespace(&name.namespace).filter(|it| it.kind.has_records())?;
-            let full = full_name(name, namespace);
-            let found = found.get(name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
-            let ttls_s = records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s)));
-            let told = wire::Name {
-                name: full.clone(),
-                is_weighted: records.is_weighted,
-                ttls_s: ttls_s.collect(),
-                instances: found.iter().map(instance).collect(),
-                endpoint: String::new(),
-                relay: None,
-            };
-            Some((full, told))
-        };
-        let mut names: BTreeMap<String, wire::Name> = tables.names().filter_map(name).collect();
+        let own = |name: &Name| registered(view, name, found.get(name.id.as_str())?);
+        let aliases =
+            alias::services(view).flat_map(|(service, name)| alias::qualified_names(view, service, name));
+        // Of two with the same name, the later one wins.
+        let all = aliases.chain(view.discovery().names().filter_map(own));
+        let mut names: BTreeMap<String, wire::Name> = all.map(|told| (told.name.clone(), told)).collect();
         names.extend(connected(view, &found));
-        for (name, instances) in alias::qualified_names(view) {
-            let record = wire::Name {
-                name: name.clone(),
-                ttls_s: remembered("A"),
-                instances,
-                ..wire::Name::default()
-            };
-            names.entry(name).or_insert(record);
-        }
-        Self {
-            zones: zones.map(zone).collect(),
-            names,
-            balancers: BTreeMap::new(),
-            networks: alias::networks(view),
-        }
+        Self { zones: zones(view), names, balancers: BTreeMap::new(), networks: alias::networks(view) }
     }
 
     /// With those of load balancers, which are in this domain.
     pub fn with_balancers(mut self, view: &State, domain: &str) -> Self {
-        let told = names_of_balancers(view, domain)
-            .filter_map(|(name, balancer)| Some((name.clone(), balanced(name, balancer)?)));
-        self.balancers = told.filter(|(name, _)| !self.names.contains_key(name)).collect();
-        self
-    }
-
-    /// Without the instances that are reached over TLS alone: agents would lead tasks to them where there is no proxy.
-    pub fn guarded(mut self, view: &State) -> Self {
-        for endpoint in connect::endpoints(view).filter(connect::Endpoint::is_secure) {
-            let names = names_of(view, &endpoint).map(|(names, _)| names);
-            let own = endpoint.name.endpoint.map(|address| address.to_string());
-            for name in names.into_iter().flatten() {
-                let told = self.names.get_mut(&name).filter(|told| Some(&told.endpoint) == own.as_ref());
-                told.into_iter().for_each(|told| told.instances.clear());
-            }
-        }
+        self.balancers = balancers(view, domain);
+        self.balancers.retain(|name, _| !self.names.contains_key(name));
         self
     }
 
@@ -104,42 +60,46 @@ impl Names {
             ..wire::Names::default()
         }
     }
+}
 
-    /// An update that changes nothing.
-    pub fn unchanged(&self) -> wire::Names {
-        wire::Names { zones: self.zones.clone(), ..wire::Names::default() }
-    }
+/// The namespaces that resolvers know.
+pub(super) fn zones(view: &State) -> Vec<wire::NameZone> {
+    let zone = |namespace: &Namespace| wire::NameZone {
+        domain: canonical(&namespace.name),
+        ttl_s: capped(namespace.ttl_s),
+        is_shared: namespace.kind == crate::servicediscovery::Kind::Public,
+    };
+    view.discovery().namespaces().filter(|namespace| namespace.kind.has_records()).map(zone).collect()
+}
 
-    /// What is different for who knows others; none where nothing is.
-    pub fn news(&self, last: &Self) -> Option<wire::Names> {
-        if self == last {
-            return None;
-        }
-        let (names, mut gone) = changed(&self.names, &last.names);
-        let (balancers, others) = changed(&self.balancers, &last.balancers);
-        gone.extend(others);
-        let (networks, gone_networks) = changed(&self.networks, &last.networks);
-        Some(wire::Names {
-            is_whole: false,
-            zones: self.zones.clone(),
-            names,
-            gone,
-            balancers,
-            networks,
-            gone_networks,
-            ..wire::Names::default()
-        })
+/// The DNS name of a Cloud Map service that has records.
+pub(super) fn registered(view: &State, name: &Name, found: &[Found<'_>]) -> Option<wire::Name> {
+    let records = name.records.as_ref()?;
+    let namespace = view.discovery().namespace(&name.namespace).filter(|it| it.kind.has_records())?;
+    Some(wire::Name {
+        name: full_name(name, namespace),
+        is_weighted: records.is_weighted,
+        ttls_s: records.ttls_s.iter().map(|(kind, ttl_s)| (kind.clone(), capped(*ttl_s))).collect(),
+        instances: found.iter().map(instance).collect(),
+        ..wire::Name::default()
+    })
+}
+
+/// One DNS name of a Service Connect endpoint.
+pub(super) fn of_endpoint(name: String, endpoint: &connect::Endpoint<'_>, found: &[Found<'_>]) -> wire::Name {
+    wire::Name {
+        name,
+        ttls_s: remembered("A"),
+        instances: found.iter().map(instance).collect(),
+        endpoint: endpoint.name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
+        ..wire::Name::default()
     }
 }
 
-/// What is new or other than it was, and what is gone.
-fn changed<T: Clone + PartialEq>(
-    now: &BTreeMap<String, T>,
-    last: &BTreeMap<String, T>,
-) -> (Vec<T>, Vec<String>) {
-    let news = now.iter().filter(|(name, told)| last.get(*name) != Some(*told));
-    let gone = last.keys().filter(|name| !now.contains_key(*name));
-    (news.map(|(_, told)| told.clone()).collect(), gone.cloned().collect())
+/// The DNS names of load balancers.
+pub(super) fn balancers(view: &State, domain: &str) -> BTreeMap<String, wire::Name> {
+    let all = names_of_balancers(view, domain);
+    all.filter_map(|(name, balancer)| Some((name.clone(), balanced(name, balancer)?))).collect()
 }
 
 /// What load balancers are called: by the name that each has in this domain, and those of services behind gateways.
@@ -171,7 +131,7 @@ fn balanced(name: String, balancer: &LoadBalancer) -> Option<wire::Name> {
 }
 
 /// For as long as anything may be.
-fn remembered(kind: &str) -> BTreeMap<String, u32> {
+pub(super) fn remembered(kind: &str) -> BTreeMap<String, u32> {
     BTreeMap::from([(kind.to_owned(), u32::try_from(LONGEST_TTL.as_secs()).unwrap_or(0))])
 }
 
@@ -179,18 +139,10 @@ fn remembered(kind: &str) -> BTreeMap<String, u32> {
 /// behind it alone: whoever takes part in a namespace looks there first.
 fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<String, wire::Name> {
     let (mut all, mut common) = (BTreeMap::new(), BTreeSet::new());
-    let relays = relays(view);
     for endpoint in connect::endpoints(view) {
         let Some(([plain, full], _)) = names_of(view, &endpoint) else { continue };
         let found = found.get(endpoint.name.id.as_str()).map(Vec::as_slice).unwrap_or_default();
-        let told = |name: String| wire::Name {
-            name,
-            ttls_s: remembered("A"),
-            instances: found.iter().map(instance).collect(),
-            endpoint: endpoint.name.endpoint.map(|address| address.to_string()).unwrap_or_default(),
-            relay: endpoint.name.endpoint.and_then(|address| relays.get(&address.to_string())).cloned(),
-            ..wire::Name::default()
-        };
+        let told = |name: String| of_endpoint(name, &endpoint, found);
         all.insert(full.clone(), told(full));
         if let Some(other) = all.insert(plain.clone(), told(plain.clone()))
             && Some(other.endpoint) != endpoint.name.endpoint.map(|address| address.to_string())
@@ -200,20 +152,6 @@ fn connected(view: &State, found: &BTreeMap<&str, Vec<Found<'_>>>) -> BTreeMap<S
     }
     all.retain(|name, _| !common.contains(name));
     all
-}
-
-/// By the address of each endpoint: its port, and the clients that a proxy would admit.
-fn relays(view: &State) -> BTreeMap<String, wire::NameRelay> {
-    let relay = |listener: berth_proto::traffic::v1::Listener| {
-        let relay = wire::NameRelay {
-            port: listener.port,
-            is_restricted: listener.is_restricted,
-            sources: listener.sources,
-            barred: listener.barred,
-        };
-        (listener.address, relay)
-    };
-    connect::listeners(view).0.into_iter().map(relay).collect()
 }
 
 /// What clients ask for to reach a port, without its namespace and with it, and the port that they connect to.

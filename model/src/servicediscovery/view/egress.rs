@@ -5,18 +5,32 @@ use core::net::Ipv4Addr;
 use super::connect::Endpoint;
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::ecs::task::Task;
 use crate::state::State;
 
 /// The tasks whose groups let out only some.
 pub(super) struct Outward<'a>(Vec<(Ipv4Addr, Vec<&'a SecurityGroup>)>);
 
 /// A port that is asked for: the container's, the addresses behind it, and the groups that those are in.
-struct Wanted<'a> {
+pub(super) struct Wanted<'a> {
     port: u16,
     addresses: Vec<Ipv4Addr>,
     /// The blocks of their subnets, which also stand for addresses from the task network.
     subnets: Vec<Block>,
     groups: Vec<&'a str>,
+}
+
+/// The groups of a task, if together they restrict its egress.
+pub(super) fn restricting<'a>(view: &'a State, task: &Task) -> Option<Vec<&'a SecurityGroup>> {
+    let named = &task.network.as_ref()?.security_groups;
+    // One that nobody made restricts nothing.
+    let groups = named.iter().map(|one| view.security_group(one).filter(|group| is_strict(group)));
+    groups.collect::<Option<Vec<_>>>().filter(|groups| !groups.is_empty())
+}
+
+/// Whether a group does not allow all egress.
+pub(super) fn is_strict(group: &SecurityGroup) -> bool {
+    !group.egress.iter().any(is_everything)
 }
 
 fn is_everything(rule: &Rule) -> bool {
@@ -29,19 +43,11 @@ fn is_everything(rule: &Rule) -> bool {
 impl<'a> Outward<'a> {
     pub(super) fn of(view: &'a State) -> Self {
         // Most deployments have no such group, and need not look at their tasks.
-        let is_strict = |group: &SecurityGroup| !group.egress.iter().any(is_everything);
-        if !view.security_groups().any(&is_strict) {
+        if !view.security_groups().any(is_strict) {
             return Self(Vec::new());
         }
         let running = view.tasks().filter(|task| !task.is_stopped());
-        let strict = running.filter_map(|task| {
-            let named = &task.network.as_ref()?.security_groups;
-            // One that nobody made restricts nothing.
-            let groups: Vec<&SecurityGroup> =
-                named.iter().map(|one| view.security_group(one)).collect::<Option<_>>()?;
-            let is_bound = !groups.is_empty() && groups.iter().all(|group| is_strict(group));
-            Some((task.observed.address?, groups)).filter(|_| is_bound)
-        });
+        let strict = running.filter_map(|task| Some((task.observed.address?, restricting(view, task)?)));
         Self(strict.collect())
     }
 
@@ -50,27 +56,33 @@ impl<'a> Outward<'a> {
         if self.0.is_empty() {
             return Vec::new();
         }
-        let running = || view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
-        let network = endpoint.service.spec.network_configuration.as_ref();
-        let named = network.and_then(|network| network.awsvpc_configuration.as_ref());
-        let named = named.into_iter().flat_map(|network| crate::ec2::view::network::groups(view, network));
-        let wanted = Wanted {
-            port,
-            addresses: running().filter_map(|task| view.address_of(task)).collect(),
-            subnets: running().filter_map(|task| task.scheduling.interface.as_ref()?.cidr).collect(),
-            groups: named.filter_map(|one| Some(view.security_group(&one)?.id.as_str())).collect(),
-        };
-        let may = |groups: &Vec<&SecurityGroup>| {
-            groups.iter().flat_map(|group| &group.egress).any(|rule| wanted.is_let_out_by(rule))
-        };
-        let barred = self.0.iter().filter(|(_, groups)| !may(groups));
+        let wanted = Wanted::of(view, endpoint, port);
+        let barred = self.0.iter().filter(|(_, groups)| !wanted.is_allowed_by(groups));
         barred.map(|(address, _)| Block::around(*address, 32).to_string()).collect()
     }
 }
 
 // === impl Wanted ===
 
-impl Wanted<'_> {
+impl<'a> Wanted<'a> {
+    pub(super) fn of(view: &'a State, endpoint: &Endpoint<'_>, port: u16) -> Self {
+        let running = || view.tasks_of(&endpoint.service.key).filter(|task| task.is_running());
+        let network = endpoint.service.spec.network_configuration.as_ref();
+        let named = network.and_then(|network| network.awsvpc_configuration.as_ref());
+        let named = named.into_iter().flat_map(|network| crate::ec2::view::network::groups(view, network));
+        Self {
+            port,
+            addresses: running().filter_map(|task| view.address_of(task)).collect(),
+            subnets: running().filter_map(|task| task.scheduling.interface.as_ref()?.cidr).collect(),
+            groups: named.filter_map(|one| Some(view.security_group(&one)?.id.as_str())).collect(),
+        }
+    }
+
+    /// Whether a task with these groups may connect.
+    pub(super) fn is_allowed_by(&self, groups: &[&SecurityGroup]) -> bool {
+        groups.iter().flat_map(|group| &group.egress).any(|rule| self.is_let_out_by(rule))
+    }
+
     fn is_let_out_by(&self, rule: &Rule) -> bool {
         let is_fitting = matches!(rule.protocol, Protocol::Any | Protocol::Tcp)
             && rule.ports.is_none_or(|(from, to)| (from..=to).contains(&self.port));

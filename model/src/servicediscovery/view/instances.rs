@@ -74,13 +74,22 @@ pub fn all(view: &State) -> BTreeMap<&str, Vec<Found<'_>>> {
 /// Who is found under one name.
 pub fn of<'a>(view: &'a State, name: &'a Name) -> Vec<Found<'a>> {
     if name.owner.is_some() {
-        let endpoint = connect::endpoints(view).find(|endpoint| endpoint.name.id == name.id);
+        let endpoint = connect::endpoint(view, name);
         return endpoint.iter().flat_map(|endpoint| behind(view, endpoint)).collect();
     }
-    let services = view.services().filter(|service| service.is_registered());
-    let tasks = services.flat_map(|service| tasks(view, service));
+    among(view, name, view.services().map(AsRef::as_ref))
+}
+
+/// Who is found under one name, given all services that may register tasks there.
+pub(super) fn among<'a>(
+    view: &'a State,
+    name: &'a Name,
+    services: impl Iterator<Item = &'a Service>,
+) -> Vec<Found<'a>> {
+    let tasks = services.filter(|service| service.is_registered()).flat_map(|service| tasks(view, service));
     let here = tasks.filter(|(of, _)| of.id == name.id).map(|(_, found)| found);
-    name.instances.iter().map(|(id, instance)| by_hand(id, instance)).chain(here).collect()
+    let connected = connect::endpoint(view, name).into_iter().flat_map(|endpoint| behind(view, &endpoint));
+    name.instances.iter().map(|(id, instance)| by_hand(id, instance)).chain(here).chain(connected).collect()
 }
 
 /// The tasks that are reached over proxies.

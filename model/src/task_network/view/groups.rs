@@ -5,28 +5,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use berth_proto::agent::v1 as pb;
+use berth_proto::rpc::Portable as _;
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 
 use super::written;
+use crate::core::checksum;
+use crate::core::diff::changes;
 use crate::core::id::{InstanceId, TaskId};
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup, render};
 use crate::ecs::container_instance::InstanceStatus;
+use crate::elbv2::LoadBalancer;
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Groups {
+    /// The tables of the state that this was computed from.
+    stored: OrdMap<String, Arc<SecurityGroup>>,
+    balancers: OrdMap<String, Arc<LoadBalancer>>,
+    /// The stored groups, and those that admit proxies.
     groups: OrdMap<String, Arc<SecurityGroup>>,
     /// What each task adds to the rest of the tables.
     tasks: OrdMap<TaskId, Part>,
     /// Addresses in each group, and how many tasks have them: one that ends may be gone later than the next one comes.
     members: Counts<String, Ipv4Addr>,
+    /// The checksum of each group's addresses.
+    sums: OrdMap<String, u64>,
     /// The groups that tasks of each instance are in, and how many tasks.
     used: Counts<InstanceId, String>,
     /// The groups of load balancers: who lets those in, lets in the hosts from which their requests come.
-    of_balancers: BTreeSet<String>,
+    of_balancers: Arc<BTreeSet<String>>,
     /// From where requests of each host come.
     hosts: OrdMap<InstanceId, Vec<Ipv4Addr>>,
 }
@@ -73,24 +82,70 @@ impl Part {
 // === impl Groups ===
 
 impl Groups {
-    /// Those of a region; none when nobody made any, and then nobody is in one.
-    pub(super) fn of(region: &State) -> Option<Self> {
-        let all = region.security_groups().map(|group| (group.id.clone(), Arc::new(group.clone())));
-        let mut groups = Self { groups: all.collect(), ..Self::default() };
-        if groups.groups.is_empty() {
-            return None;
-        }
-        let balancers = region.elb().balancers();
-        groups.of_balancers =
-            balancers.flat_map(|balancer| &balancer.spec.security_groups).cloned().collect();
-        groups.of_balancers.insert(PROXIES.to_owned());
+    /// Those of a region.
+    pub(super) fn of(region: &State) -> Self {
+        let stored = region.security_groups.clone();
+        let mut groups = Self { groups: stored.clone(), stored, ..Self::default() };
+        groups.follow_balancers(region);
         for task in region.tasks() {
             groups.follow(region, task.id);
         }
         for instance in region.instances() {
             groups.follow_host(region, instance.id);
         }
-        Some(groups)
+        groups
+    }
+
+    /// Follows security groups and the load balancers in them. Whether anything changed.
+    pub(super) fn follow_rules(&mut self, region: &State) -> bool {
+        let mut is_changed = !self.balancers.ptr_eq(&region.elb.balancers) && self.follow_balancers(region);
+        let stored = std::mem::replace(&mut self.stored, region.security_groups.clone());
+        // Ids and names that mean another group now, or none.
+        let mut references = BTreeSet::new();
+        for (id, before, now) in changes(&stored, &region.security_groups) {
+            is_changed = true;
+            match now {
+                Some(group) => self.groups.insert(id.clone(), Arc::clone(group)),
+                None => self.groups.remove(id),
+            };
+            if before.map(|it| (&it.name, &it.vpc_id)) != now.map(|it| (&it.name, &it.vpc_id)) {
+                references.extend(before.into_iter().chain(now).flat_map(|group| [&group.id, &group.name]));
+            }
+        }
+        if !references.is_empty() {
+            for task in region.tasks() {
+                if task.network.iter().flat_map(|it| &it.security_groups).any(|one| references.contains(one))
+                {
+                    self.follow(region, task.id);
+                }
+            }
+        }
+        is_changed
+    }
+
+    fn follow_balancers(&mut self, region: &State) -> bool {
+        self.balancers = region.elb.balancers.clone();
+        let named = region.elb().balancers().flat_map(|balancer| &balancer.spec.security_groups).cloned();
+        let now = Arc::new(named.chain([PROXIES.to_owned()]).collect::<BTreeSet<String>>());
+        let before = std::mem::replace(&mut self.of_balancers, Arc::clone(&now));
+        let hosts = self.hosts.clone();
+        for group in before.symmetric_difference(&now) {
+            for address in hosts.values().flatten() {
+                self.count_member(group, *address, now.contains(group));
+            }
+        }
+        before != now
+    }
+
+    fn count_member(&mut self, group: &str, address: Ipv4Addr, comes: bool) {
+        let has = |members: &Counts<String, Ipv4Addr>| {
+            members.get(group).is_some_and(|all| all.contains_key(&address))
+        };
+        let was_member = has(&self.members);
+        count(&mut self.members, group.to_owned(), address, comes);
+        if has(&self.members) != was_member {
+            checksum::update(&mut self.sums, group.to_owned(), checksum::hash(&address.octets()), comes);
+        }
     }
 
     /// Follows an instance that changed. Whether that matters.
@@ -104,10 +159,10 @@ impl Groups {
         if before == now {
             return false;
         }
-        for group in self.of_balancers.clone() {
+        for group in Arc::clone(&self.of_balancers).iter() {
             for (addresses, comes) in [(&before, false), (&now, true)] {
                 for address in addresses {
-                    count(&mut self.members, group.clone(), *address, comes);
+                    self.count_member(group, *address, comes);
                 }
             }
         }
@@ -130,8 +185,10 @@ impl Groups {
         }
         if let Some(part) = part {
             for id in part.groups.iter().filter(|id| connect::is_port_group(id)) {
-                self.groups.entry(id.clone()).or_insert_with(|| Arc::new(port_group(id)));
-                self.groups.entry(PROXIES.to_owned()).or_insert_with(|| Arc::new(nameless(PROXIES)));
+                if !self.groups.contains_key(id) {
+                    self.groups.insert(id.clone(), Arc::new(port_group(id)));
+                    self.groups.insert(PROXIES.to_owned(), Arc::new(nameless(PROXIES)));
+                }
             }
             self.count(&part, true);
             self.tasks.insert(id, part);
@@ -143,14 +200,34 @@ impl Groups {
         for group in &part.groups {
             count(&mut self.used, part.instance, group.clone(), comes);
             if let Some(address) = part.address {
-                count(&mut self.members, group.clone(), address, comes);
+                self.count_member(group, address, comes);
             }
         }
     }
 
     /// All that the agent of an instance has to know.
     pub(super) fn whole(&self, instance: InstanceId) -> Vec<pb::SecurityGroupRules> {
-        self.shown_to(instance).values().map(|shown| self.rules(shown)).collect()
+        self.some(instance, |_| true)
+    }
+
+    /// Those of them with certain ids.
+    pub(super) fn some(
+        &self,
+        instance: InstanceId,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<pb::SecurityGroupRules> {
+        let shown = self.shown_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
+        shown.map(|(_, shown)| self.rules(&shown)).collect()
+    }
+
+    /// The digests of the same, by id.
+    pub(super) fn digests(&self, instance: InstanceId, is_wanted: impl Fn(&str) -> bool) -> Vec<(&str, u64)> {
+        let digest = |Shown { group, is_named }| {
+            let rules = checksum::hash(&self.rules(&Shown { group, is_named: false }).written());
+            rules.wrapping_add(self.sums.get(&group.id).copied().filter(|_| is_named).unwrap_or(0))
+        };
+        let shown = self.shown_to(instance).into_iter().filter(|(id, _)| is_wanted(id));
+        shown.map(|(id, shown)| (id, digest(shown))).collect()
     }
 
     /// The groups that tasks of the instance are in, and those that their rules name.
@@ -190,6 +267,13 @@ impl Groups {
 
     /// What the agent of an instance has to hear of groups that was told what `told` says.
     pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
+        if self.groups.ptr_eq(&told.groups) && self.used.get(&instance) == told.used.get(&instance) {
+            if !self.members.ptr_eq(&told.members) {
+                let named = self.shown_to(instance).into_iter().filter(|(_, shown)| shown.is_named);
+                delta.members.extend(named.filter_map(|(id, _)| self.moves(told, id)));
+            }
+            return;
+        }
         let (before, now) = (told.shown_to(instance), self.shown_to(instance));
         for (id, shown) in &now {
             if before.get(id) != Some(shown) {
@@ -208,12 +292,12 @@ impl Groups {
         let (before, now) =
             (told.members.get(group).unwrap_or(&nobody), self.members.get(group).unwrap_or(&nobody));
         let (mut left, mut joined) = (Vec::new(), Vec::new());
-        for item in before.diff(now) {
-            match item {
-                DiffItem::Add(address, _) => joined.push(*address),
-                DiffItem::Remove(address, _) => left.push(*address),
+        for (address, before, now) in changes(before, now) {
+            match (before, now) {
+                (None, _) => joined.push(*address),
+                (_, None) => left.push(*address),
                 // More tasks have it, or fewer.
-                DiffItem::Update { .. } => {}
+                (Some(_), Some(_)) => {}
             }
         }
         let is_same = left.is_empty() && joined.is_empty();

@@ -1,12 +1,29 @@
 //! The agent's side: what it was told, and what it hears of it later.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::agent::v1 as pb;
+
+/// Applies the digests of an update. 0 removes one.
+pub fn merge_digests<K: Ord + Clone>(known: &mut BTreeMap<K, u64>, changed: &BTreeMap<K, u64>) {
+    for (part, digest) in changed {
+        match digest {
+            0 => known.remove(part),
+            _ => known.insert(part.clone(), *digest),
+        };
+    }
+}
 
 /// Brings what is known up to date with what changed of it.
 pub fn merge(known: &mut pb::FleetNetwork, delta: pb::FleetNetworkDelta) {
     known.generation = delta.generation;
+    if delta.replaces_peers {
+        known.peers.clear();
+    }
+    if !delta.replaced_vpc_tasks.is_empty() {
+        let replaced: BTreeSet<&str> = delta.replaced_vpc_tasks.iter().map(String::as_str).collect();
+        known.vpc_tasks.retain(|task| task.task_id.get(..2).is_none_or(|start| !replaced.contains(start)));
+    }
     let gone: BTreeSet<&str> = delta.gone_peers.iter().map(String::as_str).collect();
     let other: BTreeSet<&str> = delta.peers.iter().map(|peer| peer.block.as_str()).collect();
     known.peers.retain(|peer| !gone.contains(&*peer.block) && !other.contains(&*peer.block));

@@ -9,8 +9,9 @@ use super::*;
 use crate::command::Command;
 use crate::core::id::TaskId;
 use crate::core::wire::Wire;
-use crate::ec2::network::{Block, Membership, PublicKey};
+use crate::ec2::network::{Block, Interface, Membership, PublicKey, Source};
 use crate::ec2::security_group::{Peer, Protocol, Rule, SecurityGroup};
+use crate::ec2::vpc::{Association, Resource, Subnet};
 use crate::elbv2::LoadBalancer;
 use crate::fixture::{self, Dice, Machine};
 
@@ -21,6 +22,8 @@ struct World {
     machine: Machine,
     definition: crate::ecs::task_definition::TaskDefinition,
     tasks: Vec<TaskId>,
+    /// Of what was written to the tables without a command.
+    changes: Vec<Change>,
 }
 
 // === impl World ===
@@ -30,7 +33,7 @@ impl World {
         let mut machine = Machine::new();
         let definition = fixture::definition("web", 1, 1, 1);
         machine.define(&definition);
-        Self { machine, definition, tasks: Vec::new() }
+        Self { machine, definition, tasks: Vec::new(), changes: Vec::new() }
     }
 
     /// Registers an instance, or says that it is elsewhere now.
@@ -81,6 +84,38 @@ impl World {
         self.apply(Command::Elb(crate::elbv2::Command::PutBalancer(Box::new(balancer))));
     }
 
+    /// Creates a VPC with a subnet.
+    fn put_subnet(&mut self, dice: &mut Dice) {
+        let number = u8::try_from(dice.below(2)).expect("it is small");
+        let cidr = Block::around(Ipv4Addr::new(10, number + 1, 0, 0), 24);
+        let none = Association { id: String::new(), target: String::new() };
+        let subnet = Subnet::new(format!("vpc-{number}"), Some(cidr), "a".to_owned(), none);
+        let resource = Resource::new(format!("subnet-{number}"), subnet).untyped();
+        self.machine.state.vpcs.resources.insert(resource.id.clone(), Arc::new(resource));
+        self.changes.push(Change::Vpc);
+    }
+
+    /// Changes whether a service is registered, and adds or removes one of its tasks in a VPC.
+    fn change_service(&mut self, dice: &mut Dice) {
+        let (state, on) = (&mut self.machine.state, dice.below(INSTANCES) + 1);
+        let mut service = fixture::service(&format!("s{}", dice.below(2)), 1, &self.definition.key);
+        let service_registries = dice.percent(50).then(Default::default).into_iter().collect();
+        service.spec = Wire::new(berth_proto::ecs::v1::Service { service_registries, ..Default::default() });
+        let last = u8::try_from(dice.below(6)).expect("it is small");
+        let number = u128::from_be_bytes([last / 2 + 1; 16]) + u128::from(last);
+        let mut task =
+            fixture::service_task(number, on.into(), &self.definition, &service, service.deployments[0].id);
+        let (vpc, source) = (dice.below(2), Source::Subnet(Ipv4Addr::new(10, 1, 0, last)));
+        let (vpc_id, subnet_id) = (format!("vpc-{vpc}"), format!("subnet-{vpc}"));
+        task.scheduling.interface = Some(Arc::new(Interface { vpc_id, subnet_id, cidr: None, source }));
+        self.changes.push(Change::Service(service.key.clone()));
+        self.changes.push(Change::Task { id: task.id, instance: task.instance, service: None });
+        state.put_service(service);
+        if state.remove_task(task.id).is_none() && state.instance(task.instance).is_some() {
+            state.put_task(task);
+        }
+    }
+
     fn start(&mut self, on: u64, groups: &[u64]) {
         if self.machine.state.instance(InstanceId::new(on.into())).is_none() {
             return;
@@ -103,7 +138,9 @@ impl World {
 
     fn step(&mut self, dice: &mut Dice) {
         let byte = |dice: &mut Dice, bound| u8::try_from(dice.below(bound)).expect("it is small");
-        match dice.below(11) {
+        match dice.below(14) {
+            11 => self.put_subnet(dice),
+            12 | 13 => self.change_service(dice),
             10 => self.balance(dice),
             0..=2 => {
                 let (host, key) = (byte(dice, 3), byte(dice, 3));
@@ -142,6 +179,9 @@ impl World {
 /// What an agent knows, whatever the order in which it heard it.
 fn sorted(mut message: pb::FleetNetwork) -> pb::FleetNetwork {
     message.generation = 0;
+    message.digests.clear();
+    message.vpcs.get_or_insert_default();
+    message.vpc_tasks.sort_by(|one, other| one.task_id.cmp(&other.task_id));
     message.peers.sort_by(|one, other| one.block.cmp(&other.block));
     message.security_groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
     for group in &mut message.security_groups {
@@ -162,12 +202,18 @@ struct Agent {
 impl Agent {
     fn hear(&mut self, fleet: &Fleet, id: InstanceId) {
         let news = match &self.told {
-            Some(told) => fleet.news(told, None, id),
-            None => fleet.whole(None, id).map(News::Whole),
+            Some(told) => fleet.news(told, None, id).map(|mut news| {
+                fleet.add_digests(&mut news, None, id);
+                news
+            }),
+            None => fleet.resume(&self.knows.clone().unwrap_or_default().digests, None, id),
         };
         match (news, &mut self.knows) {
             (Some(News::Whole(whole)), knows) => *knows = Some(whole),
-            (Some(News::Delta(delta)), Some(knows)) => merge(knows, delta),
+            (Some(News::Delta(delta)), Some(knows)) => {
+                merge_digests(&mut knows.digests, &delta.digests);
+                merge(knows, delta);
+            }
             (Some(News::Delta(_)), None) => panic!("a difference to nothing"),
             (None, _) => {}
         }
@@ -197,15 +243,26 @@ proptest! {
                 let changes = replayed.apply(revision, &envelope).changes;
                 fleet.follow(&world.machine.state, revision, &changes);
             }
+            fleet.follow(&world.machine.state, world.machine.revision, &std::mem::take(&mut world.changes));
             let expected = Fleet::of(&world.machine.state, addressing);
             prop_assert!(fleet.is_same(&expected), "{fleet:?}\nand not\n{expected:?}");
             // Some hear of everything, some of several changes at once.
             for number in (1..=INSTANCES).filter(|_| dice.percent(50)) {
                 let id = InstanceId::new(number.into());
                 let agent = agents.entry(id).or_default();
-                agent.hear(&fleet, id);
+                if dice.percent(30) {
+                    // It reconnects to another controller.
+                    agent.told = None;
+                    agent.hear(&expected, id);
+                } else {
+                    agent.hear(&fleet, id);
+                }
                 if let Some(whole) = expected.whole(None, id) {
                     prop_assert_eq!(agent.knows.clone().map(sorted), Some(sorted(whole)));
+                    // A reconnect now brings nothing, but for peers that it cannot reach.
+                    let digests = agent.knows.clone().unwrap_or_default().digests;
+                    let Some(News::Delta(again)) = expected.resume(&digests, None, id) else { panic!("whole") };
+                    prop_assert!(again.digests.keys().all(|part| part == "peers"), "{again:?}");
                 }
             }
         }

@@ -9,29 +9,45 @@ use std::sync::Arc;
 
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::vpc_listener::Scope;
+use berth_proto::rpc::Portable as _;
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 
 use super::groups::{Counts, count};
-use crate::core::id::{InstanceId, TaskId};
+use crate::core::checksum;
+use crate::core::diff::changes;
+use crate::core::id::{InstanceId, ServiceKey, TaskId};
 use crate::ec2::network::{Block, Interface};
 use crate::ec2::view::network::vpc_block;
 use crate::ec2::view::vpc;
-use crate::ec2::vpc::Subnet;
-use crate::elbv2::LoadBalancer;
+use crate::ec2::vpc::{Resource, Subnet};
+use crate::ecs::service::Service;
+use crate::ecs::task::Task;
+use crate::elbv2::{LoadBalancer, TargetGroup};
 use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
+    /// The tables of the state that this was computed from.
+    resources: OrdMap<String, Arc<Resource>>,
+    balancers: OrdMap<String, Arc<LoadBalancer>>,
+    target_groups: OrdMap<String, Arc<TargetGroup>>,
     layout: Arc<pb::VpcLayout>,
+    layout_digest: u64,
+    /// The services whose tasks are reached from other VPCs, with their Service Connect listeners.
+    served: OrdMap<ServiceKey, Vec<pb::VpcListener>>,
     /// Addresses that were registered by hand as targets of load balancers.
     targets: Arc<BTreeSet<Ipv4Addr>>,
     tasks: OrdMap<TaskId, Part>,
+    /// The checksums of tasks by VPC, and by the first byte of their ids. Those that every host has to know count for [`SERVED`].
+    sums: OrdMap<String, OrdMap<u8, u64>>,
     /// The VPCs that tasks of each instance are in.
     used: Counts<InstanceId, String>,
 }
+
+/// The id of the default VPC, all of whose tasks every host has to know.
+const SERVED: &str = "";
 
 #[derive(Clone, Debug, PartialEq)]
 struct Part {
@@ -47,31 +63,94 @@ struct Part {
 // === impl Vpcs ===
 
 impl Vpcs {
-    /// None in a region whose default VPC is unchanged and alone.
-    pub(super) fn of(region: &State) -> Option<Self> {
-        if !region.vpcs().has_resources() {
-            return None;
-        }
-        let targets = region.elb().groups().flat_map(|group| &group.targets);
-        let mut vpcs = Self {
-            layout: Arc::new(pb::VpcLayout { subnets: subnets(region), listeners: listeners(region) }),
-            targets: Arc::new(targets.filter_map(|target| target.id.parse().ok()).collect()),
-            ..Self::default()
-        };
-        for task in region.tasks().filter(|task| task.scheduling.interface.is_some()) {
-            vpcs.follow(region, task.id);
-        }
-        Some(vpcs)
+    /// Those of a region.
+    pub(super) fn of(region: &State) -> Self {
+        let mut vpcs = Self::default();
+        vpcs.follow_resources(region);
+        vpcs.follow_all(region, region.tasks().filter(|task| task.scheduling.interface.is_some()));
+        vpcs
     }
 
-    /// Follows a change of services. Returns whether it matters.
-    pub(super) fn follow_services(&mut self, region: &State) -> bool {
-        let listeners = listeners(region);
-        let is_changed = listeners != self.layout.listeners;
-        if is_changed {
-            Arc::make_mut(&mut self.layout).listeners = listeners;
+    /// Follows subnets, load balancers and their targets. Returns whether it matters.
+    pub(super) fn follow_resources(&mut self, region: &State) -> bool {
+        let is_same = self.resources.ptr_eq(&region.vpcs.resources);
+        let mut is_changed = false;
+        if !is_same {
+            self.resources = region.vpcs.resources.clone();
+            let mut services = region.services().map(|service| &service.key).collect::<BTreeSet<_>>();
+            let known = self.served.clone();
+            services.extend(known.keys());
+            for key in services {
+                is_changed |= self.follow_served(region, key);
+            }
+        }
+        if !is_same || !self.balancers.ptr_eq(&region.elb.balancers) {
+            self.balancers = region.elb.balancers.clone();
+            is_changed |= self.follow_layout(region);
+        }
+        let before = std::mem::replace(&mut self.target_groups, region.elb.groups.clone());
+        let targets =
+            |group: Option<&Arc<TargetGroup>>| group.map(|it| it.targets.clone()).unwrap_or_default();
+        if changes(&before, &region.elb.groups).any(|(_, before, now)| targets(before) != targets(now)) {
+            is_changed |= self.follow_targets(region);
         }
         is_changed
+    }
+
+    /// Follows a service that changed. Returns whether it matters.
+    pub(super) fn follow_service(&mut self, region: &State, key: &ServiceKey) -> bool {
+        let listeners = |vpcs: &Self| vpcs.served.get(key).cloned().unwrap_or_default();
+        let before = listeners(self);
+        let is_changed = self.follow_served(region, key);
+        if before != listeners(self) {
+            self.follow_layout(region);
+        }
+        is_changed
+    }
+
+    fn follow_served(&mut self, region: &State, key: &ServiceKey) -> bool {
+        let now = region.service(key).filter(|service| is_served(service)).map(|_| connected(region, key));
+        if self.served.get(key) == now.as_ref() {
+            return false;
+        }
+        match now {
+            Some(listeners) => self.served.insert(key.clone(), listeners),
+            None => self.served.remove(key),
+        };
+        self.follow_all(region, region.tasks_of(key));
+        true
+    }
+
+    fn follow_layout(&mut self, region: &State) -> bool {
+        let balanced = region.elb().balancers().flat_map(|balancer| of_balancer(region, balancer));
+        let listeners = balanced.chain(self.served.values().flatten().cloned()).collect();
+        let layout = pb::VpcLayout { subnets: subnets(region), listeners };
+        let digest = checksum::hash(&layout.written());
+        if digest == self.layout_digest {
+            return false;
+        }
+        (self.layout, self.layout_digest) = (Arc::new(layout), digest);
+        true
+    }
+
+    fn follow_targets(&mut self, region: &State) -> bool {
+        let targets = region.elb().groups().flat_map(|group| &group.targets);
+        let now: BTreeSet<Ipv4Addr> = targets.filter_map(|target| target.id.parse().ok()).collect();
+        let changed = &now ^ self.targets.as_ref();
+        self.targets = Arc::new(now);
+        // Only a task with an address from its subnet is served for being a target.
+        let index = &region.index.tasks_by_address;
+        let holders =
+            changed.iter().flat_map(|it| index.range((*it, TaskId::new(0))..=(*it, TaskId::new(u128::MAX))));
+        self.follow_all(region, holders.filter_map(|(_, id)| region.task(*id)));
+        !changed.is_empty()
+    }
+
+    /// Follows several tasks.
+    pub(super) fn follow_all<'a>(&mut self, region: &State, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+        for task in tasks {
+            self.follow(region, task.id);
+        }
     }
 
     /// Follows a task that changed. Returns whether it matters.
@@ -81,13 +160,45 @@ impl Vpcs {
             return false;
         }
         if let Some(before) = self.tasks.remove(&id) {
-            count(&mut self.used, before.instance, before.interface.vpc_id.clone(), false);
+            self.count(id, &before, false);
         }
         if let Some(part) = part {
-            count(&mut self.used, part.instance, part.interface.vpc_id.clone(), true);
+            self.count(id, &part, true);
             self.tasks.insert(id, part);
         }
         true
+    }
+
+    fn count(&mut self, id: TaskId, part: &Part, comes: bool) {
+        count(&mut self.used, part.instance, part.interface.vpc_id.clone(), comes);
+        let Some(task) = part.message(id) else { return };
+        let vpc_id = if part.is_served { SERVED } else { &part.interface.vpc_id };
+        let sums = self.sums.entry(vpc_id.to_owned()).or_default();
+        checksum::update(sums, id.number().to_be_bytes()[0], checksum::hash(&task.written()), comes);
+        if sums.is_empty() {
+            self.sums.remove(vpc_id);
+        }
+    }
+
+    pub(super) fn layout(&self) -> &pb::VpcLayout {
+        &self.layout
+    }
+
+    pub(super) fn layout_digest(&self) -> u64 {
+        self.layout_digest
+    }
+
+    /// The tasks that an instance has to know and whose ids begin with a byte.
+    pub(super) fn tasks_from(&self, byte: u8, instance: InstanceId) -> impl Iterator<Item = pb::VpcTask> {
+        let from = self.tasks.range(TaskId::new(u128::from(byte) << 120)..).map(|(id, _)| *id);
+        let ids = from.take_while(move |id| id.number().to_be_bytes()[0] == byte);
+        ids.filter_map(move |id| self.shown(id, instance))
+    }
+
+    /// Their digest; 0 if there are none.
+    pub(super) fn tasks_digest(&self, byte: u8, instance: InstanceId) -> u64 {
+        let vpc_ids = self.used_by(instance).map(String::as_str).filter(|id| *id != SERVED).chain([SERVED]);
+        vpc_ids.filter_map(|id| self.sums.get(id)?.get(&byte).copied()).fold(0, u64::wrapping_add)
     }
 
     /// Adds all that an instance has to know.
@@ -98,14 +209,11 @@ impl Vpcs {
 
     /// Adds what an instance has to hear that was told what `told` says.
     pub(super) fn add_news(&self, told: &Self, instance: InstanceId, delta: &mut pb::FleetNetworkDelta) {
-        if !Arc::ptr_eq(&self.layout, &told.layout) && self.layout != told.layout {
+        if self.layout_digest != told.layout_digest {
             delta.vpcs = Some((*self.layout).clone());
         }
         let concerned: BTreeSet<TaskId> = if self.used_by(instance).eq(told.used_by(instance)) {
-            let id = |item| match item {
-                DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => id,
-            };
-            told.tasks.diff(&self.tasks).map(id).copied().collect()
+            changes(&told.tasks, &self.tasks).map(|(id, ..)| *id).collect()
         } else {
             told.tasks.keys().chain(self.tasks.keys()).copied().collect()
         };
@@ -126,12 +234,7 @@ impl Vpcs {
         let part = self.tasks.get(&id)?;
         let is_needed =
             part.is_served || self.used_by(instance).any(|vpc_id| *vpc_id == part.interface.vpc_id);
-        Some(pb::VpcTask {
-            address: part.address.filter(|_| is_needed)?.to_string(),
-            task_id: id.to_string(),
-            subnet_id: part.interface.subnet_id.clone(),
-            via_block: part.via.map(|block| block.to_string()).unwrap_or_default(),
-        })
+        is_needed.then(|| part.message(id))?
     }
 
     fn part(&self, region: &State, id: TaskId) -> Option<Part> {
@@ -143,17 +246,33 @@ impl Vpcs {
         let via =
             place.map(|place| place.block).filter(|_| address.is_some() && address == interface.address());
         let service = task.service().and_then(|key| region.service(&key));
-        let is_found = service.is_some_and(|service| {
-            service.is_balanced()
-                || service.is_connected()
-                || !service.spec.service_registries.is_empty()
-                || !service.task_sets.is_empty()
-        });
+        let is_found = service.is_some_and(|service| is_served(service));
         let is_target = address.is_some_and(|address| self.targets.contains(&address));
         // Any task of the default VPC may have a rule that names a created subnet of it.
         let is_served = interface.vpc_id.is_empty() || (via.is_some() && (is_found || is_target));
         Some(Part { instance: task.instance, interface, address, via, is_served })
     }
+}
+
+// === impl Part ===
+
+impl Part {
+    fn message(&self, id: TaskId) -> Option<pb::VpcTask> {
+        Some(pb::VpcTask {
+            address: self.address?.to_string(),
+            task_id: id.to_string(),
+            subnet_id: self.interface.subnet_id.clone(),
+            via_block: self.via.map(|block| block.to_string()).unwrap_or_default(),
+        })
+    }
+}
+
+/// Whether proxies, or clients that resolved a name, connect to its tasks.
+fn is_served(service: &Service) -> bool {
+    service.is_balanced()
+        || service.is_connected()
+        || !service.spec.service_registries.is_empty()
+        || !service.task_sets.is_empty()
 }
 
 /// Agents know the default VPC by an empty id.
@@ -178,8 +297,8 @@ fn subnets(region: &State) -> Vec<pb::VpcSubnet> {
     region.vpcs().all::<Subnet>().filter_map(subnet).collect()
 }
 
-fn listeners(region: &State) -> Vec<pb::VpcListener> {
-    let connected = connect::endpoints(region).filter_map(|endpoint| {
+fn connected(region: &State, service: &ServiceKey) -> Vec<pb::VpcListener> {
+    let connected = connect::endpoints_of(region, service).filter_map(|endpoint| {
         let network = endpoint.service.spec.network_configuration.as_ref();
         let subnets = network.and_then(|network| network.awsvpc_configuration.as_ref()).map(|it| &it.subnets);
         let vpc_id = vpc::vpc_of_subnets(region, subnets.into_iter().flatten().map(String::as_str));
@@ -190,7 +309,7 @@ fn listeners(region: &State) -> Vec<pb::VpcListener> {
             vpc_id: wire_id(region, &vpc_id),
         })
     });
-    region.elb().balancers().flat_map(|balancer| of_balancer(region, balancer)).chain(connected).collect()
+    connected.collect()
 }
 
 fn of_balancer(region: &State, balancer: &LoadBalancer) -> Vec<pb::VpcListener> {

@@ -109,7 +109,9 @@ impl Minute {
         region: &str,
         cluster: &berth_model::core::id::ClusterName,
     ) -> Vec<(TaskId, &Tally)> {
-        let here = self.services.iter().filter(|((of, key), _)| of == region && key.cluster == *cluster);
+        let first = ServiceKey { cluster: cluster.clone(), name: ServiceName::new("") };
+        let from = self.services.range((region.to_owned(), first)..);
+        let here = from.take_while(|((of, key), _)| of == region && key.cluster == *cluster);
         here.flat_map(|(_, tasks)| tasks.iter().map(|(id, tally)| (*id, tally))).collect()
     }
 

@@ -1,9 +1,10 @@
 //! How evenly the tasks of a service are spread, strategy by strategy, and what a move would change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{SpreadField, State, Strategy, in_force};
 use crate::core::id::InstanceId;
+use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::ecs::service::Service;
 use crate::ecs::task::Task;
@@ -20,10 +21,23 @@ pub(super) struct Spread<'a> {
     levels: Vec<Level<'a>>,
 }
 
+/// What the services of one cluster have in common of its instances, so that those are walked once and not for each service.
+#[derive(Default)]
+pub(super) struct Hosts<'a> {
+    places: BTreeMap<Choice, BTreeSet<Place<'a>>>,
+    /// By whether the service uses Fargate.
+    last_joined: BTreeMap<bool, Option<Timestamp>>,
+}
+
+/// Whether a service uses Fargate, its provider, and the attribute that it spreads by.
+type Choice = (bool, Option<String>, Option<String>);
+
 /// The counts by one strategy.
 struct Level<'a> {
     field: &'a SpreadField,
     counts: BTreeMap<Place<'a>, u64>,
+    /// Whether a place that takes tasks had none when they were counted.
+    has_empty: bool,
 }
 
 /// What tasks are counted by: the value of an attribute, or an instance.
@@ -33,6 +47,36 @@ enum Place<'a> {
     Instance(InstanceId),
 }
 
+// === impl Hosts ===
+
+impl<'a> Hosts<'a> {
+    /// When the last instance connected that may get tasks of a service.
+    pub(super) fn last_joined(&mut self, view: &'a State, service: &'a Service) -> Option<Timestamp> {
+        *self.last_joined.entry(fargate::is_of(&service.spec)).or_insert_with(|| {
+            fargate::hosts_of(view, service).filter(|one| one.takes_tasks()).map(|one| one.connected_at).max()
+        })
+    }
+
+    /// The places where an instance of the provider `pool` takes tasks.
+    fn places(
+        &mut self,
+        view: &'a State,
+        service: &'a Service,
+        pool: Option<&str>,
+        level: &Level<'a>,
+    ) -> &BTreeSet<Place<'a>> {
+        let attribute = match level.field {
+            SpreadField::Instance => None,
+            SpreadField::Attribute(name) => Some(name.to_string()),
+        };
+        let choice = (fargate::is_of(&service.spec), pool.map(str::to_owned), attribute);
+        self.places.entry(choice).or_insert_with(|| {
+            let instances = fargate::hosts_of(view, service).filter(|instance| instance.takes_tasks());
+            instances.filter(|one| is_in_pool(one, pool)).map(|instance| level.place_of(instance)).collect()
+        })
+    }
+}
+
 // === impl Spread ===
 
 impl<'a> Spread<'a> {
@@ -40,7 +84,7 @@ impl<'a> Spread<'a> {
     pub(super) fn take(
         view: &'a State,
         service: &'a Service,
-        pool: Option<&str>,
+        (hosts, pool): (&mut Hosts<'a>, Option<&str>),
         tasks: &[&'a Task],
     ) -> Self {
         let fields = in_force(&service.placement.strategy).iter().map_while(|strategy| match strategy {
@@ -48,13 +92,14 @@ impl<'a> Spread<'a> {
             Strategy::Binpack(_) | Strategy::Random => None,
         });
         let mut levels: Vec<Level<'a>> =
-            fields.map(|field| Level { field, counts: BTreeMap::new() }).collect();
-        let instances = fargate::hosts_of(view, service).filter(|instance| instance.takes_tasks());
-        for instance in instances.filter(|instance| is_in_pool(instance, pool)) {
-            levels.iter_mut().for_each(|level| level.add(instance, 0));
-        }
-        for instance in tasks.iter().filter_map(|task| view.instance(task.instance)) {
-            levels.iter_mut().for_each(|level| level.add(instance, 1));
+            fields.map(|field| Level { field, counts: BTreeMap::new(), has_empty: false }).collect();
+        for level in &mut levels {
+            tasks
+                .iter()
+                .filter_map(|task| view.instance(task.instance))
+                .for_each(|instance| level.add(instance));
+            let places = hosts.places(view, service, pool, level);
+            level.has_empty = places.iter().any(|place| !level.counts.contains_key(place));
         }
         Self { view, levels }
     }
@@ -63,7 +108,7 @@ impl<'a> Spread<'a> {
     pub(super) fn is_even(&self) -> bool {
         self.levels.iter().all(|level| {
             let most = level.counts.values().max().copied().unwrap_or(0);
-            let least = level.counts.values().min().copied().unwrap_or(0);
+            let least = level.counts.values().min().copied().filter(|_| !level.has_empty).unwrap_or(0);
             most - least < WORTH
         })
     }
@@ -103,9 +148,9 @@ impl<'a> Spread<'a> {
 // === impl Level ===
 
 impl<'a> Level<'a> {
-    fn add(&mut self, instance: &'a ContainerInstance, tasks: u64) {
+    fn add(&mut self, instance: &'a ContainerInstance) {
         let place = self.place_of(instance);
-        *self.counts.entry(place).or_default() += tasks;
+        *self.counts.entry(place).or_default() += 1;
     }
 
     fn place_of(&self, instance: &'a ContainerInstance) -> Place<'a> {

@@ -217,6 +217,37 @@ fn the_cluster_has_a_budget_over_all_services() {
 }
 
 #[test]
+fn services_that_cannot_be_improved_take_turns_with_one_that_can() {
+    let mut world = World::new(&[(1, "a")]);
+    let here = vec![Constraint::MemberOf("attribute:elsewhere !exists".to_owned())];
+    let stuck = (0..2 * super::SERVICES_PER_TURN).map(|number| {
+        let placement = PlacementRules { constraints: here.clone(), ..PlacementRules::default() };
+        Service { placement, ..rebalanced(&format!("s{number}"), 2, DeploymentBounds::default()) }
+    });
+    let definition = definition("web", 1, 10, 10);
+    let all = stuck.chain([rebalanced("web", 2, DeploymentBounds::default())]);
+    for (number, service) in (0..).zip(all) {
+        for id in [2 * number, 2 * number + 1] {
+            let mut task =
+                crate::fixture::service_task(id, 1, &definition, &service, service.deployments[0].id);
+            task.observed = crate::fixture::seen(1, TaskStatus::Running, world.machine.now);
+            world.machine.state.put_task(task);
+        }
+        world.machine.state.put_service(Service { steady: true, ..service });
+    }
+    let mut elsewhere = instance(2, "b", 1000, 1000);
+    elsewhere.attributes.put("elsewhere", None);
+    world.machine.state.put_instance(elsewhere);
+    world.machine.now = world.machine.now.plus(world.policy.rebalance_after);
+    let turn = |_| {
+        world.machine.now = world.machine.now.plus(Duration::from_secs(5));
+        world.plan().notes.len()
+    };
+    let moves: Vec<usize> = (0..3).map(turn).collect();
+    assert!(moves.contains(&0) && moves.contains(&1), "{moves:?}");
+}
+
+#[test]
 fn some_services_are_left_alone() {
     let strategy = |strategy: Vec<Strategy>| PlacementRules { strategy, ..PlacementRules::default() };
     let web = rebalanced("web", 4, DeploymentBounds::default());

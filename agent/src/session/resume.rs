@@ -1,0 +1,55 @@
+//! What the agent retains of DNS names and of the task network from one session to the next, so that it is not sent again.
+
+use berth_model::task_network::view::merge_digests;
+use berth_proto::agent::v1 as wire;
+use berth_proto::agent::v1::controller_message::Message as Down;
+
+/// See the module. It is in memory only: a restarted agent receives everything.
+#[derive(Debug, Default)]
+pub(super) struct Retained {
+    /// For the next hello.
+    pub(super) digests: wire::Resume,
+    /// The network, with all updates applied.
+    pub(super) network: wire::FleetNetwork,
+}
+
+// === impl Retained ===
+
+impl Retained {
+    /// Records the digests in a message. A controller that predates them sends everything, which clears them.
+    pub(super) fn note(&mut self, message: &wire::ControllerMessage) {
+        match &message.message {
+            Some(Down::Network(whole)) => self.digests.network.clone_from(&whole.digests),
+            Some(Down::NetworkDelta(delta)) => merge_digests(&mut self.digests.network, &delta.digests),
+            Some(Down::Names(_)) => self.digests.names.clear(),
+            Some(Down::NamesUpdate(update)) => merge_digests(&mut self.digests.names, &update.digests),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_with_an_older_controller_leaves_no_digests() {
+        let mut retained = Retained::default();
+        let mut note = |message| {
+            retained.note(&wire::ControllerMessage { message: Some(message) });
+            (retained.digests.names.len(), retained.digests.network.len())
+        };
+        let names = |digests: &[(u32, u64)]| {
+            Down::NamesUpdate(wire::NamesUpdate {
+                digests: digests.iter().copied().collect(),
+                ..Default::default()
+            })
+        };
+        let digests = [("own".to_owned(), 7)].into();
+        assert_eq!(note(Down::Network(wire::FleetNetwork { digests, ..Default::default() })), (0, 1));
+        assert_eq!(note(names(&[(1, 5), (2, 6)])), (2, 1));
+        assert_eq!(note(names(&[(1, 0)])), (1, 1));
+        assert_eq!(note(Down::Network(wire::FleetNetwork::default())), (1, 0));
+        assert_eq!(note(Down::Names(wire::Names::default())), (0, 0));
+    }
+}

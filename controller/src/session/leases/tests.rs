@@ -1,0 +1,64 @@
+//! When silence counts against an instance.
+
+use super::*;
+use crate::session::tests::{fleet_state, join};
+
+const WINDOW: Duration = Duration::from_secs(3);
+const SECOND: Duration = Duration::from_secs(1);
+
+fn fleet(count: u8) -> (State, Vec<InstanceId>) {
+    let mut state = fleet_state();
+    let ids = (1..=count).map(|number| join(&mut state, number)).collect();
+    (state, ids)
+}
+
+/// One second of a leader. Returns the longest silence in seconds.
+async fn second(leases: &Leases, state: &State, live: &[InstanceId]) -> u64 {
+    tokio::time::advance(SECOND).await;
+    leases.vouch(live.iter().copied());
+    leases.silent(state, WINDOW).into_values().max().unwrap_or_default().as_secs()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_gives_every_lease_its_full_time() {
+    let (leases, (state, ids)) = (Leases::default(), fleet(2));
+    for _ in 0..9 {
+        second(&leases, &state, &ids[..1]).await;
+    }
+    assert_eq!(second(&leases, &state, &ids[..1]).await, 10);
+    leases.reset();
+    assert_eq!(second(&leases, &state, &[]).await, 0);
+    leases.vouch([InstanceId::new(1)]);
+    assert!(leases.returned(&state, WINDOW).is_empty(), "an instance nobody registered is no news");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_of_the_leader_is_not_silence_of_the_instances() {
+    let (leases, (state, ids)) = (Leases::default(), fleet(3));
+    second(&leases, &state, &ids).await;
+    tokio::time::advance(30 * SECOND).await;
+    // Its own sessions are vouched for before the reports of the other controllers arrive.
+    assert_eq!(second(&leases, &state, &ids[..1]).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_wait_their_turn_to_reconnect_are_not_lost_but_one_that_stays_away_is() {
+    let (leases, (state, ids)) = (Leases::default(), fleet(61));
+    for seconds in 1..=30 {
+        let longest = second(&leases, &state, &ids[..2 * seconds]).await;
+        assert!(longest < 10, "{longest} s after {seconds} s");
+    }
+    for _ in 0..6 {
+        second(&leases, &state, &ids[..60]).await;
+    }
+    assert_eq!(second(&leases, &state, &ids[..60]).await, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_come_and_go_delay_a_loss_for_a_limited_time() {
+    let (leases, (state, ids)) = (Leases::default(), fleet(11));
+    for seconds in 1..=60 {
+        let live = if seconds % 5 == 0 { &ids[..10] } else { &[] };
+        assert_eq!(second(&leases, &state, live).await >= 10, seconds == 60, "after {seconds} s");
+    }
+}

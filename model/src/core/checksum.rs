@@ -1,0 +1,31 @@
+//! Checksums of sets: the sum of the members' hashes, so it follows a change in constant time and does not depend on order.
+//!
+//! They detect that two copies differ. They are not cryptographic.
+
+use imbl::OrdMap;
+
+use super::arn::fnv128;
+use super::id::Ids;
+
+/// The hash of one member. Agents and controllers assign entries to parts with it, so it must never change.
+pub fn hash(bytes: &[u8]) -> u64 {
+    // FNV alone is too linear for sums: changes to the last bytes of two members could cancel out.
+    Ids::from_seed(fnv128(bytes)).short()
+}
+
+/// Adds a member's hash to the checksum under a key, or removes it. An empty set has no entry.
+pub fn update<K: Ord + Clone>(sums: &mut OrdMap<K, u64>, key: K, hash: u64, is_added: bool) {
+    let sum = sums.get(&key).copied().unwrap_or(0);
+    match if is_added { sum.wrapping_add(hash) } else { sum.wrapping_sub(hash) } {
+        0 => sums.remove(&key),
+        sum => sums.insert(key, sum),
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_hash_is_the_same_in_every_version() {
+        assert_eq!(super::hash(b"web.shop"), 3_772_055_470_358_961_863);
+    }
+}

@@ -1,0 +1,303 @@
+//! Keeps the [`Table`] of a region equal to its state, at a cost that follows the change.
+//!
+//! The difference between two states marks Cloud Map services, and only those are computed again. Each of them claims DNS
+//! names, and the strongest claim on a name is its entry.
+
+use core::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::agent::v1 as wire;
+
+use self::access::Access;
+use self::marks::{Inputs, Marks};
+use super::table::{Entry, Kind, Table, record_key};
+use super::{alias, connect, dns, instances};
+use crate::core::id::ServiceKey;
+use crate::route53;
+use crate::servicediscovery::Name;
+use crate::state::State;
+
+mod access;
+mod marks;
+#[cfg(test)]
+mod tests;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Follower {
+    /// The domain of load balancers.
+    domain: String,
+    table: Table,
+    /// What the table was computed from.
+    inputs: Inputs,
+    hosted: route53::Tables,
+    access: Access,
+    /// By the id of a Cloud Map service.
+    sources: BTreeMap<String, Source>,
+    /// The Cloud Map services that claim each DNS name.
+    claimants: Links<String, String>,
+    /// The Cloud Map services that have aliases in each security group.
+    aliased: Links<String, String>,
+    /// The Cloud Map services in which the tasks of each service are registered, and the reverse.
+    registries: Links<ServiceKey, String>,
+    registrants: Links<String, ServiceKey>,
+    balancers: BTreeMap<String, Entry>,
+}
+
+type Links<K, V> = BTreeMap<K, BTreeSet<V>>;
+
+/// What one Cloud Map service adds to the table.
+#[derive(Debug, Default, PartialEq)]
+struct Source {
+    claims: Vec<Claim>,
+    /// By the id of a security group.
+    aliases: Vec<(String, wire::AliasedService)>,
+}
+
+#[derive(Debug, PartialEq)]
+struct Claim {
+    name: String,
+    rank: Rank,
+    entry: Entry,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Rank {
+    /// `ALIAS.NAMESPACE`, the weakest.
+    Alias,
+    Registered,
+    /// A Service Connect name, the strongest. One without its namespace is dropped if endpoints share it.
+    Connected {
+        endpoint: Option<Ipv4Addr>,
+        is_plain: bool,
+    },
+}
+
+// === impl Follower ===
+
+impl Follower {
+    /// The follower of an empty region. Load balancers have their names in `domain`.
+    pub fn new(domain: &str) -> Self {
+        let mut follower = Self {
+            domain: domain.to_owned(),
+            table: Table::default(),
+            inputs: Inputs::default(),
+            hosted: route53::Tables::default(),
+            access: Access::default(),
+            sources: BTreeMap::new(),
+            claimants: Links::new(),
+            aliased: Links::new(),
+            registries: Links::new(),
+            registrants: Links::new(),
+            balancers: BTreeMap::new(),
+        };
+        follower.put_hosted_zones(wire::HostedZones::default());
+        follower
+    }
+
+    /// The names as of the last state.
+    pub fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Whether [`Self::follow`] has nothing to do. Takes constant time.
+    pub fn is_current(&self, region: &State, hosted: &route53::Tables) -> bool {
+        self.inputs.is_identical(&Inputs::of(region)) && self.hosted.is_identical(hosted)
+    }
+
+    /// Brings the table to a state of its region, and of the deployment's hosted zones.
+    pub fn follow(&mut self, view: &State, hosted: &route53::Tables) {
+        let old = std::mem::replace(&mut self.inputs, Inputs::of(view));
+        let mut marks = Marks::between(&old, view, &mut self.access, &mut self.table);
+        if marks.has_zones {
+            let zones = dns::zones(view);
+            if *self.table.zones != *zones {
+                self.table.zones = zones.into();
+            }
+        }
+        for key in std::mem::take(&mut marks.services) {
+            self.follow_service(view, &key, &mut marks);
+        }
+        let mut names = BTreeSet::new();
+        for id in std::mem::take(&mut marks.sources) {
+            self.follow_source(view, &id, &mut names, &mut marks.networks);
+        }
+        if marks.has_balancers {
+            self.follow_balancers(view, &mut names);
+        }
+        for name in names {
+            let entry = self.strongest(&name).or_else(|| self.balancers.get(&name)).cloned();
+            self.table.put(Kind::Name, &name, entry);
+        }
+        if marks.has_all_networks {
+            marks.networks.extend(self.aliased.keys().cloned());
+        }
+        for id in marks.networks {
+            let networks = Vec::from_iter(self.network(view, &id));
+            let entry =
+                (!networks.is_empty()).then(|| Entry::new(&wire::Names { networks, ..Default::default() }));
+            self.table.put(Kind::Network, &id, entry);
+        }
+        self.access.publish(&mut self.table);
+        self.follow_hosted(hosted, &view.scope().region);
+    }
+
+    /// Marks what a service or its tasks appear in.
+    fn follow_service(&mut self, view: &State, key: &ServiceKey, marks: &mut Marks) {
+        marks.sources.extend(view.names_of_service(key).map(|name| name.id.clone()));
+        for id in self.registries.remove(key).into_iter().flatten() {
+            unlink(&mut self.registrants, &id, key);
+            marks.sources.insert(id);
+        }
+        let Some(service) = view.service(key).filter(|service| service.is_registered()) else { return };
+        let registries = view.tasks_of(key).flat_map(|task| service.registries_of(task));
+        let ids: BTreeSet<&str> =
+            registries.filter_map(|one| one.registry_arn().rsplit('/').next()).collect();
+        for id in ids {
+            self.registries.entry(key.clone()).or_default().insert(id.to_owned());
+            self.registrants.entry(id.to_owned()).or_default().insert(key.clone());
+            marks.sources.insert(id.to_owned());
+        }
+    }
+
+    /// Computes one Cloud Map service again, and adds the DNS names and networks that this affects.
+    fn follow_source(
+        &mut self,
+        view: &State,
+        id: &String,
+        names: &mut BTreeSet<String>,
+        networks: &mut BTreeSet<String>,
+    ) {
+        let new = view.discovery().name(id).map(|name| self.source(view, name));
+        if self.sources.get(id) == new.as_ref() {
+            return;
+        }
+        let old = self.sources.remove(id).unwrap_or_default();
+        for claim in old.claims {
+            unlink(&mut self.claimants, &claim.name, id);
+            self.access.refer(claim.entry.sets(), false);
+            names.insert(claim.name);
+        }
+        for (group, _) in old.aliases {
+            unlink(&mut self.aliased, &group, id);
+            networks.insert(group);
+        }
+        let Some(new) = new else { return };
+        for claim in &new.claims {
+            self.claimants.entry(claim.name.clone()).or_default().insert(id.clone());
+            self.access.refer(claim.entry.sets(), true);
+            names.insert(claim.name.clone());
+        }
+        for (group, _) in &new.aliases {
+            self.aliased.entry(group.clone()).or_default().insert(id.clone());
+            networks.insert(group.clone());
+        }
+        self.sources.insert(id.clone(), new);
+    }
+
+    fn source(&mut self, view: &State, name: &Name) -> Source {
+        let claim = |rank, told: wire::Name| Claim {
+            name: told.name.clone(),
+            rank,
+            entry: Entry::new(&wire::Names { names: vec![told], ..Default::default() }),
+        };
+        let keys = self.registrants.get(&name.id).into_iter().flatten();
+        let found = instances::among(view, name, keys.filter_map(|key| view.service(key)).map(AsRef::as_ref));
+        let mut source = Source::default();
+        source.claims.extend(dns::registered(view, name, &found).map(|told| claim(Rank::Registered, told)));
+        if let Some(endpoint) = connect::endpoint(view, name)
+            && let Some(([plain, full], port)) = dns::names_of(view, &endpoint)
+        {
+            // Without a proxy, agents would connect to them in the clear.
+            let found = if endpoint.is_secure() && name.endpoint.is_some() { &[] } else { found.as_slice() };
+            let relay = self.access.relay(view, &endpoint, port);
+            let plain = (plain != full).then_some((plain, true));
+            for (told, is_plain) in [(full, false)].into_iter().chain(plain) {
+                let told = wire::Name { relay: relay.clone(), ..dns::of_endpoint(told, &endpoint, found) };
+                source.claims.push(claim(Rank::Connected { endpoint: name.endpoint, is_plain }, told));
+            }
+        }
+        if let Some(service) = alias::service_of(view, name) {
+            let qualified = alias::qualified_names(view, service, name).into_iter();
+            source.claims.extend(qualified.map(|told| claim(Rank::Alias, told)));
+            let entries = alias::entries(view, service, name).into_iter();
+            source.aliases = entries.map(|(group, entry)| (group.id.clone(), entry)).collect();
+        }
+        source
+    }
+
+    /// Among claims of the same rank, that of the last Cloud Map service wins.
+    fn strongest(&self, name: &str) -> Option<&Entry> {
+        let sources = self.claimants.get(name)?.iter().filter_map(|id| self.sources.get(id));
+        let (mut alias, mut registered, mut connected, mut is_shared) = (None, None, None, false);
+        for claim in sources.flat_map(|source| &source.claims).filter(|claim| claim.name == name) {
+            match claim.rank {
+                Rank::Alias => alias = Some(&claim.entry),
+                Rank::Registered => registered = Some(&claim.entry),
+                Rank::Connected { endpoint, is_plain } => {
+                    let before = connected.replace((endpoint, &claim.entry));
+                    is_shared |= is_plain && before.is_some_and(|(other, _)| other != endpoint);
+                }
+            }
+        }
+        connected.filter(|_| !is_shared).map(|(_, entry)| entry).or(registered).or(alias)
+    }
+
+    fn network(&self, view: &State, id: &str) -> Option<wire::AliasNetwork> {
+        let sources = self.aliased.get(id)?.iter().filter_map(|id| self.sources.get(id));
+        let group = view.security_group(id)?;
+        let entries = sources.flat_map(|source| &source.aliases).filter(|(group, _)| group == id);
+        let member = |id| {
+            let task = view.task(id)?;
+            let domain = dns::canonical(view.search_domain(task).unwrap_or_default());
+            Some((task.observed.address?.to_string(), domain))
+        };
+        Some(wire::AliasNetwork {
+            services: entries.map(|(_, entry)| entry.clone()).collect(),
+            members: self.access.tasks_naming(group).into_iter().filter_map(member).collect(),
+            ..alias::network(group)
+        })
+    }
+
+    fn follow_balancers(&mut self, view: &State, names: &mut BTreeSet<String>) {
+        let entry = |told| Entry::new(&wire::Names { balancers: vec![told], ..Default::default() });
+        let all = dns::balancers(view, &self.domain).into_iter().map(|(name, told)| (name, entry(told)));
+        names.extend(std::mem::replace(&mut self.balancers, all.collect()).into_keys());
+        names.extend(self.balancers.keys().cloned());
+    }
+
+    fn follow_hosted(&mut self, hosted: &route53::Tables, region: &str) {
+        if hosted.is_identical(&self.hosted) {
+            return;
+        }
+        let mut news = wire::Names::default();
+        hosted.add_news(&self.hosted, region, &mut news);
+        self.hosted.clone_from(hosted);
+        if let Some(zones) = news.hosted {
+            self.put_hosted_zones(zones);
+        }
+        for record in news.gone_records {
+            self.table.put(Kind::Record, &record_key(&record), None);
+        }
+        for record in news.records {
+            let key = record_key(&record);
+            let entry = Entry::new(&wire::Names { records: vec![record], ..Default::default() });
+            self.table.put(Kind::Record, &key, Some(entry));
+        }
+    }
+
+    fn put_hosted_zones(&mut self, zones: wire::HostedZones) {
+        let entry = Entry::new(&wire::Names { hosted: Some(zones), ..Default::default() });
+        self.table.put(Kind::HostedZones, "", Some(entry));
+    }
+}
+
+fn unlink<K: Ord, V: Ord>(links: &mut Links<K, V>, key: &K, value: &V) {
+    if links.get_mut(key).is_some_and(|values| values.remove(value) && values.is_empty()) {
+        links.remove(key);
+    }
+}
+
+/// The id of an address set.
+type SetId = Arc<str>;

@@ -1,0 +1,278 @@
+//! The DNS names of a region as agents receive them, and the updates between two versions of them.
+//!
+//! Each entry is encoded once, as a `Names` message that has nothing else. Concatenated protobuf messages decode as their union,
+//! so an update for an agent is a copy of bytes. The entries are divided into 256 parts with a digest each. The digests depend
+//! only on the content, so an agent that reconnects to any controller receives only the parts that differ.
+
+use core::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::agent::v1 as wire;
+use berth_proto::rpc::Portable as _;
+use imbl::OrdMap;
+
+use crate::core::checksum;
+use crate::core::diff::changes;
+use crate::ec2::network::Block;
+
+/// The size at which an update is cut into another message. It bounds what a session buffers.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// The prefix of the addresses that share an entry of an address set.
+pub(super) const SET_PREFIX: u8 = 24;
+
+/// One version of the names. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Table {
+    /// Part of every update.
+    pub(super) zones: Arc<[wire::NameZone]>,
+    /// By part first.
+    entries: OrdMap<(u8, Kind, Arc<str>), Entry>,
+    digests: OrdMap<u8, u64>,
+    /// The addresses of every set, with how many tasks have each. Only those that a relay refers to have entries.
+    pub(super) sets: OrdMap<Arc<str>, OrdMap<Ipv4Addr, u32>>,
+}
+
+/// The messages that bring an agent to a version of the table.
+#[derive(Debug)]
+pub struct Update {
+    head: Vec<u8>,
+    entries: std::vec::IntoIter<Entry>,
+    /// The last message, without its bytes. None once it was taken.
+    last: Option<wire::NamesUpdate>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// Of a service or a load balancer.
+    Name,
+    Network,
+    HostedZones,
+    Record,
+    Set,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry(Arc<Encoded>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Encoded {
+    digest: u64,
+    bytes: Box<[u8]>,
+    /// The ids of the address sets that it refers to.
+    sets: Vec<Arc<str>>,
+}
+
+/// On an agent: lists the known entries of replaced parts as gone, which makes `update` an ordinary difference.
+pub fn add_replaced(known: &wire::Names, parts: &[u32], update: &mut wire::Names) {
+    if parts.is_empty() {
+        return;
+    }
+    let parts: BTreeSet<u32> = parts.iter().copied().collect();
+    let is_replaced = |key: &String| parts.contains(&u32::from(part(key)));
+    let names = known.names.iter().chain(&known.balancers).map(|name| &name.name);
+    update.gone.extend(names.filter(|key| is_replaced(key)).cloned());
+    let networks = known.networks.iter().map(|network| &network.group_id);
+    update.gone_networks.extend(networks.filter(|key| is_replaced(key)).cloned());
+    update.gone_sets.extend(known.sets.iter().map(|set| &set.key).filter(|key| is_replaced(key)).cloned());
+    update.gone_records.extend(known.records.iter().filter(|one| is_replaced(&record_key(one))).cloned());
+}
+
+/// On an agent: applies an update to the names that it knows.
+pub fn merge(known: &mut wire::Names, mut update: wire::Names) {
+    fn replace<T>(known: &mut Vec<T>, new: Vec<T>, gone: &[String], key: fn(&T) -> &str) {
+        let replaced: BTreeSet<&str> = new.iter().map(key).chain(gone.iter().map(String::as_str)).collect();
+        if !replaced.is_empty() {
+            known.retain(|old| !replaced.contains(key(old)));
+        }
+        known.extend(new);
+    }
+    fn identity(record: &wire::HostedRecord) -> (&str, &str, u32, &str) {
+        (&record.zone_id, &record.name, record.kind, &record.set_identifier)
+    }
+    if update.is_whole {
+        *known = wire::Names { clients: std::mem::take(&mut known.clients), ..update };
+        return;
+    }
+    super::alias::merge(&mut known.networks, &update);
+    known.zones = update.zones;
+    known.hosted = update.hosted.or_else(|| known.hosted.take());
+    let replaced: BTreeSet<_> = update.records.iter().chain(&update.gone_records).map(identity).collect();
+    known.records.retain(|record| !replaced.contains(&identity(record)));
+    known.records.append(&mut update.records);
+    // A name may move between the two lists.
+    update.gone.extend(update.names.iter().chain(&update.balancers).map(|name| name.name.clone()));
+    replace(&mut known.names, update.names, &update.gone, |name| &name.name);
+    replace(&mut known.balancers, update.balancers, &update.gone, |name| &name.name);
+    replace(&mut known.sets, update.sets, &update.gone_sets, |set| &set.key);
+}
+
+/// The key of the entry of a set that would have an address.
+pub fn set_key(id: &str, address: Ipv4Addr) -> String {
+    format!("{id} {}", Block::around(address, SET_PREFIX).first())
+}
+
+pub(super) fn record_key(record: &wire::HostedRecord) -> String {
+    format!("{} {} {} {}", record.zone_id, record.name, record.kind, record.set_identifier)
+}
+
+/// Agents and controllers of all versions must agree on this.
+fn part(key: &str) -> u8 {
+    checksum::hash(key.as_bytes()).to_le_bytes()[0]
+}
+
+// === impl Table ===
+
+impl Table {
+    /// Whether it is the same version. Takes constant time, and may miss that a copy is equal.
+    pub fn is_identical(&self, other: &Self) -> bool {
+        self.entries.ptr_eq(&other.entries) && Arc::ptr_eq(&self.zones, &other.zones)
+    }
+
+    /// The update for an agent that has a table with these digests, or none if there are no digests.
+    pub fn resume(&self, known: &BTreeMap<u32, u64>) -> Update {
+        let mut last = wire::NamesUpdate::default();
+        let mut entries = Vec::new();
+        for part in u8::MIN..=u8::MAX {
+            let digest = self.digests.get(&part);
+            if known.get(&u32::from(part)) != digest {
+                last.digests.insert(part.into(), digest.copied().unwrap_or(0));
+                let from = self.entries.range((part, Kind::Name, Arc::<str>::from(""))..);
+                entries.extend(from.take_while(|(key, _)| key.0 == part).map(|(_, entry)| entry.clone()));
+            }
+        }
+        if !known.is_empty() {
+            last.replaced_parts = last.digests.keys().copied().collect();
+        }
+        let head =
+            wire::Names { is_whole: known.is_empty(), zones: self.zones.to_vec(), ..Default::default() };
+        Update { head: head.written(), entries: entries.into_iter(), last: Some(last) }
+    }
+
+    /// The update for an agent that has `told`. None if nothing differs.
+    pub fn since(&self, told: &Self) -> Option<Update> {
+        let (head, entries) = self.difference(told)?;
+        let digests = changes(&told.digests, &self.digests);
+        let digests = digests.map(|(part, _, new)| (u32::from(*part), new.copied().unwrap_or(0))).collect();
+        let last = Some(wire::NamesUpdate { digests, ..Default::default() });
+        Some(Update { head: head.written(), entries: entries.into_iter(), last })
+    }
+
+    /// The same for an agent that predates address sets, which gets their addresses in every name. Everything without `told`.
+    pub fn expanded_since(&self, told: Option<&Self>) -> Option<wire::Names> {
+        let (mut names, entries) = match told {
+            Some(told) => {
+                let (head, mut entries) = self.difference(told)?;
+                let changed: BTreeSet<_> = changes(&told.sets, &self.sets).map(|(id, ..)| id).collect();
+                let referring = self.entries.iter().filter(|(key, entry)| {
+                    entry.sets().iter().any(|id| changed.contains(id))
+                        && told.entries.get(*key) == Some(*entry)
+                });
+                entries.extend(referring.map(|(_, entry)| entry.clone()));
+                (head, entries)
+            }
+            None => {
+                let head = wire::Names { is_whole: true, zones: self.zones.to_vec(), ..Default::default() };
+                (head, self.entries.values().cloned().collect())
+            }
+        };
+        for entry in entries {
+            prost::Message::merge(&mut names, &*entry.0.bytes).ok()?;
+        }
+        (names.sets, names.gone_sets) = Default::default();
+        names.names.iter_mut().filter_map(|name| name.relay.as_mut()).for_each(|relay| self.expand(relay));
+        Some(names)
+    }
+
+    fn expand(&self, relay: &mut wire::NameRelay) {
+        let addresses = |ids: Vec<String>| -> BTreeSet<Ipv4Addr> {
+            ids.iter().filter_map(|id| self.sets.get(id.as_str())).flat_map(OrdMap::keys).copied().collect()
+        };
+        let written = |address: &Ipv4Addr| Block::around(*address, 32).to_string();
+        let blocks: Vec<Block> = relay.sources.iter().filter_map(|block| block.parse().ok()).collect();
+        let mut sources = addresses(std::mem::take(&mut relay.source_sets));
+        sources.retain(|address| !blocks.iter().any(|block| block.contains(*address)));
+        relay.sources.extend(sources.iter().map(written));
+        let exempt = addresses(std::mem::take(&mut relay.exempt_sets));
+        relay
+            .barred
+            .extend(addresses(std::mem::take(&mut relay.barred_sets)).difference(&exempt).map(written));
+    }
+
+    /// The zones with what is gone, and the entries that are new or changed.
+    fn difference(&self, told: &Self) -> Option<(wire::Names, Vec<Entry>)> {
+        let (mut head, mut entries) = (wire::Names::default(), Vec::new());
+        let mut differs = !Arc::ptr_eq(&self.zones, &told.zones) && self.zones != told.zones;
+        for ((_, kind, key), old, new) in changes(&told.entries, &self.entries) {
+            differs = true;
+            match (new, kind) {
+                (Some(entry), _) => entries.push(entry.clone()),
+                (None, Kind::Name) => head.gone.push(key.to_string()),
+                (None, Kind::Network) => head.gone_networks.push(key.to_string()),
+                (None, Kind::Set) => head.gone_sets.push(key.to_string()),
+                (None, Kind::Record) => {
+                    let old = old.and_then(|entry| wire::Names::read(&entry.0.bytes).ok());
+                    head.gone_records.extend(old.into_iter().flat_map(|old| old.records));
+                }
+                // That entry always exists.
+                (None, Kind::HostedZones) => {}
+            }
+        }
+        differs.then(|| (wire::Names { zones: self.zones.to_vec(), ..head }, entries))
+    }
+
+    /// Stores or removes an entry. An equal one stays, so that versions keep sharing it.
+    pub(super) fn put(&mut self, kind: Kind, key: &str, entry: Option<Entry>) {
+        let part = part(key);
+        let key = (part, kind, Arc::from(key));
+        if self.entries.get(&key) == entry.as_ref() {
+            return;
+        }
+        let old = match entry {
+            Some(entry) => {
+                checksum::update(&mut self.digests, part, entry.0.digest, true);
+                self.entries.insert(key, entry)
+            }
+            None => self.entries.remove(&key),
+        };
+        if let Some(old) = old {
+            checksum::update(&mut self.digests, part, old.0.digest, false);
+        }
+    }
+}
+
+// === impl Entry ===
+
+impl Entry {
+    /// `message` has the entry and nothing else.
+    pub(super) fn new(message: &wire::Names) -> Self {
+        let relays = message.names.iter().filter_map(|name| name.relay.as_ref());
+        let sets =
+            relays.flat_map(|one| one.source_sets.iter().chain(&one.barred_sets).chain(&one.exempt_sets));
+        let sets = sets.map(|id| Arc::from(id.as_str())).collect();
+        let bytes = message.written().into_boxed_slice();
+        Self(Arc::new(Encoded { digest: checksum::hash(&bytes), bytes, sets }))
+    }
+
+    pub(super) fn sets(&self) -> &[Arc<str>] {
+        &self.0.sets
+    }
+}
+
+// === impl Update ===
+
+impl Iterator for Update {
+    type Item = wire::NamesUpdate;
+
+    fn next(&mut self) -> Option<wire::NamesUpdate> {
+        let mut names = std::mem::take(&mut self.head);
+        while names.len() < PIECE_BYTES {
+            let Some(entry) = self.entries.next() else {
+                return self.last.take().map(|last| wire::NamesUpdate { names, ..last });
+            };
+            names.extend_from_slice(&entry.0.bytes);
+        }
+        Some(wire::NamesUpdate { names, has_more: true, ..Default::default() })
+    }
+}
