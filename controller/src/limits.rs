@@ -286,6 +286,25 @@ pub const ARCHIVE_COPIES: usize = 64;
 /// Proxies that have their session with one controller.
 pub const PROXIES: usize = 5_000;
 
+/// A proxy that is silent for longer checks no targets, and draining does not wait for it. It reports every second.
+pub const PROXY_SILENCE: Duration = Duration::from_secs(5);
+
+/// Proxy sessions that get their first table at the same time. The others wait.
+pub const PROXY_SYNCS: usize = 16;
+
+/// How long one of them may make the others wait.
+pub const PROXY_SYNC_TURN: Duration = Duration::from_secs(2);
+
+/// An update of a routing table is split into messages of about this size.
+pub const ROUTE_PART_BYTES: usize = 1 << 20;
+
+/// A report of a proxy; a larger one ends the session. It has room for 40,000 checked targets, and with [`OBSERVATION_BYTES`] fits into
+/// [`PEER_MESSAGE_BYTES`].
+pub const PROXY_REPORT_BYTES: usize = 6 << 20;
+
+/// Proxy statuses or usage samples in one call to the leader. More go into the next call.
+pub const OBSERVATION_BYTES: usize = 1 << 20;
+
 /// Built-in metrics that a controller keeps, some kilobytes each in memory; new ones beyond it are dropped, with a warning.
 /// 3,000 services with a target group each and Container Insights have about 100,000.
 pub const METRICS: usize = 120_000;

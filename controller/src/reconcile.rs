@@ -39,8 +39,8 @@ const RETRY: Duration = Duration::from_millis(200);
 /// again.
 pub type Liveness = Arc<dyn Fn(&State) -> (BTreeMap<InstanceId, Duration>, Vec<InstanceId>) + Send + Sync>;
 
-/// What the proxies of a region say of their targets; nothing as long as some may not have been heard.
-pub type Sight = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::target_health::Seen>> + Send + Sync>;
+/// Plans the target health of a region from the reports of its proxies.
+pub type Sight = Arc<dyn Fn(&State, Timestamp) -> Plan + Send + Sync>;
 
 /// The proxies of a region that can have addresses now; nothing as long as some may not have been heard.
 pub type Holders = Arc<dyn Fn(&State) -> Option<Vec<elbv2::plan::address::Live>> + Send + Sync>;

@@ -14,6 +14,7 @@ use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
 use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
+use berth_proto::traffic::v1 as traffic;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status, async_trait};
@@ -37,12 +38,12 @@ use crate::services::cloudwatch::collect;
 use crate::session::Sessions;
 use crate::session::leases::Leases;
 use crate::session::logs::{LogStream, OpenError};
-use crate::session::usage::AskError;
 use crate::store::logs::{self, Disk, Quorum};
 use crate::store::metrics::{MetricStore, OfRegion};
 use crate::traffic::Heard;
 
 mod conduits;
+mod usage;
 
 pub(crate) use conduits::Ways;
 
@@ -257,12 +258,20 @@ impl PeerSessions for PeerDoor {
         Ok(())
     }
 
-    fn hear_proxies(
-        &self,
-        reports: Vec<berth_proto::traffic::v1::Report>,
-    ) -> Vec<berth_proto::traffic::v1::Report> {
+    fn vouch_for_proxies(&self, proxies: Vec<traffic::Beat>) {
+        self.heard.vouch(proxies);
+    }
+
+    fn observe_proxies(&self, statuses: Vec<peer::ProxyStatus>, counters: &[traffic::Report]) -> Vec<String> {
+        self.heard.observe(statuses, counters)
+    }
+
+    fn hear_proxies(&self, reports: Vec<traffic::Report>) {
         self.heard.hear(reports);
-        self.heard.reports()
+    }
+
+    fn describe_targets(&self, arn: &str) -> Vec<traffic::Report> {
+        self.heard.targets(arn)
     }
 
     fn store_metrics(&self, request: peer::StoreMetricsRequest) {
@@ -279,10 +288,12 @@ impl PeerSessions for PeerDoor {
     }
 
     fn hear_samples(&self, news: News) {
-        self.sessions.samples().hear(news);
+        if !news.tasks.is_empty() || !news.hosts.is_empty() {
+            self.sessions.samples().hear(news);
+        }
     }
 
-    fn hear_beats(&self, beats: Vec<berth_proto::traffic::v1::Beat>) {
+    fn hear_beats(&self, beats: Vec<traffic::Beat>) {
         self.heard.beat(beats);
     }
 
@@ -419,48 +430,6 @@ impl api::MetricSource for Measures {
 
     async fn put(&self, request: peer::StoreMetricsRequest) -> usize {
         collect::spread(&self.store, &self.consensus, request).await
-    }
-}
-
-// === impl Usages ===
-
-#[async_trait]
-impl api::UsageSource for Usages {
-    async fn read(
-        &self,
-        instance: InstanceId,
-        question: agent::ReadUsage,
-    ) -> Result<agent::Usage, Unavailable> {
-        match self.sessions.usage().ask(instance, question.clone()).await {
-            Ok(answer) => return Ok(answer),
-            Err(AskError::NotHere) => {}
-            Err(error) => return Err(unavailable(error)),
-        }
-        let others = self.consensus.members().into_iter().filter(|member| member.id != self.consensus.id());
-        for member in others {
-            let mut peer = self.consensus.peer_at(&member.address);
-            if let Ok(Ok(answer)) =
-                tokio::time::timeout(PEER_TIMEOUT, peer.read_usage(question.clone())).await
-            {
-                return Ok(answer.into_inner());
-            }
-        }
-        Err(Unavailable("the task's agent is not connected to any controller".into()))
-    }
-
-    async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable> {
-        let leader = self.consensus.leadership().borrow().leader.clone();
-        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
-        if leader.id == self.consensus.id() {
-            return Ok(self.sessions.samples().all());
-        }
-        let mut leader = self.consensus.peer_at(&leader.address);
-        let answer = leader.list_task_samples(peer::ListTaskSamplesRequest {});
-        match tokio::time::timeout(PEER_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner().tasks),
-            Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
-            Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
-        }
     }
 }
 

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::address::Holder;
 use self::attribute::{ACCESS_LOGS, Attributes, Kind};
 use self::classic::Classic;
+use self::health::{GroupHealth, HealthNote};
 use crate::core::arn::Scope;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{Generation, TaskId};
@@ -26,6 +27,7 @@ pub(crate) mod apply;
 pub mod attribute;
 pub mod classic;
 pub mod compatibility;
+pub mod health;
 pub mod limits;
 pub mod plan;
 pub mod tls_policy;
@@ -47,6 +49,9 @@ pub struct Tables {
     /// Which proxy has each of the addresses that load balancers have to themselves.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
+    /// Checkers and verdicts, by the name of the target group. Every proxy checks a group that is not listed.
+    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
+    pub(crate) health: OrdMap<String, Arc<GroupHealth>>,
 }
 
 /// A load balancer with its listeners.
@@ -165,9 +170,11 @@ pub enum Command {
     PutGroup(Box<TargetGroup>),
     /// Says which proxies have these addresses from now on.
     HoldAddresses(Vec<(Ipv4Addr, Holder)>),
+    /// Records checkers and verdicts of target groups.
+    NoteHealth(Vec<HealthNote>),
 }
 
-/// How a task stands with the load balancers of its service, as all proxies see it.
+/// How a task stands with the load balancers of its service, by the verdicts on its targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// It gets requests.
@@ -441,6 +448,7 @@ impl Command {
     /// See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::NoteHealth(_) => health::LEVEL,
             Self::PutBalancer(balancer) if balancer.has_fields_of_level_16() => 16,
             Self::PutBalancer(balancer) if !balancer.spec.host_addresses.is_empty() => 12,
             Self::PutBalancer(balancer) if balancer.key_sets().next().is_some() => 6,

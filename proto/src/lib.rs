@@ -27,6 +27,7 @@ macro_rules! version {
 
 pub mod latency;
 mod printed;
+pub mod routes;
 pub mod rpc;
 
 /// The ECS API: messages, members and operations named as AWS names them.

@@ -4,4 +4,6 @@ pub(crate) mod cache;
 pub(crate) mod connector;
 pub(crate) mod credential;
 pub(crate) mod log_delivery;
+pub(crate) mod replica;
+mod reporter;
 pub(crate) mod session;

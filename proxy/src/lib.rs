@@ -41,6 +41,7 @@ mod virtual_ip;
 use config::Config;
 use control::cache::Kept;
 use control::log_delivery::Courier;
+use control::replica::Replica;
 use control::session::Session;
 use threads::Threads;
 use traffic::Traffic;
@@ -66,15 +67,16 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
     let kept = Kept::new(&config.data_dir).with_context(|| format!("use {}", config.data_dir.display()))?;
-    if let Some(table) = kept.load() {
-        traffic.serve(&table);
+    let proxy_id = format!("{:032x}", Entropy::system().u128());
+    let predecessor = kept.succeed(&proxy_id);
+    let (replica, is_cached) = Replica::open(kept, &traffic);
+    if is_cached {
         readiness.set_ready(true, "serving the cached configuration");
     }
     let (signer, entropy) = (credential.signer().in_region(config.region.as_deref()), Entropy::system());
     let connector = control::connector::new(credential.trust());
     control::credential::maintain(credential, &shutdown);
     let host_name = if config.host_name.is_empty() { own_name() } else { config.host_name };
-    let proxy_id = format!("{:032x}", entropy.u128());
     shutdown.spawn(
         "addresses",
         OnError::Log,
@@ -97,12 +99,12 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         controllers: config.controllers,
         connector,
         signer,
-        predecessor: kept.succeed(&proxy_id),
+        predecessor,
         proxy_id,
         host_name,
         entropy,
         traffic,
-        kept,
+        replica,
         readiness,
     };
     let token = shutdown.token().clone();

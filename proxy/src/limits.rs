@@ -50,7 +50,7 @@ pub(crate) const BIND_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) const BIND_RETRY: Duration = Duration::from_secs(2);
 pub(crate) const BIND_TOLD: Duration = Duration::from_secs(60);
 
-/// How often a controller hears how targets are, although nothing changed.
+/// How often the proxy reports its counters, and that it is alive.
 pub(crate) const REPORT: Duration = Duration::from_secs(1);
 
 /// How soon after its first check a target that is not healthy yet is looked at again.
@@ -60,7 +60,7 @@ pub(crate) const EAGER_CHECK: Duration = Duration::from_secs(1);
 pub(crate) const EXPRESSION_BYTES: usize = 2 << 20;
 
 /// Which tables this proxy understands; see `Report.level`.
-pub(crate) const TABLE_LEVEL: u32 = 6;
+pub(crate) const TABLE_LEVEL: u32 = 7;
 
 /// How long a client may take to agree on TLS.
 pub(crate) const HANDSHAKE: Duration = Duration::from_secs(10);

@@ -1,7 +1,6 @@
 //! What is served: the table as it is now, and the targets that left it and still have requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -11,15 +10,12 @@ use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1 as wire;
 use parking_lot::{Mutex, RwLock};
 use rustix::process::{Resource, getrlimit};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
-use crate::balancing::group::Group;
 use crate::balancing::routes::{Place, Routes};
-use crate::balancing::signal::Signal;
-use crate::balancing::target::{Target, Way};
+use crate::balancing::signal::News;
+use crate::balancing::target::Target;
 use crate::control::log_delivery::Lines;
-use crate::health::check;
-use crate::http::cookie;
 use crate::limits;
 use crate::threads::Threads;
 use crate::tls::tunnel::Passage;
@@ -27,6 +23,8 @@ use crate::transport::listener;
 use crate::transport::socket_store::Sockets;
 use crate::transport::udp::{self, Flows};
 use crate::virtual_ip::conflict::Assignment;
+
+mod apply;
 
 /// Cheap to clone; all clones serve the same.
 #[derive(Clone, Debug)]
@@ -50,7 +48,9 @@ struct Inner {
     addresses: watch::Sender<Assignment>,
     /// Whether a controller says so now, or did once.
     is_told: AtomicBool,
-    news: Arc<Notify>,
+    news: Arc<News>,
+    /// Whether it opens no sockets.
+    is_simulated: bool,
     entropy: Entropy,
     clock: Clock,
     threads: Threads,
@@ -63,6 +63,15 @@ struct Inner {
 impl Traffic {
     /// Serves nothing yet, and nothing any more once `shutdown` is cancelled.
     pub fn new(shutdown: Shutdown, threads: Threads, sockets: Sockets) -> Self {
+        Self::with(shutdown, threads, sockets, false)
+    }
+
+    /// For benchmarks of the control plane: it listens nowhere, and its health checks pass without a connection.
+    pub(crate) fn simulated(shutdown: Shutdown) -> Self {
+        Self::with(shutdown, Threads::default(), Sockets::default(), true)
+    }
+
+    fn with(shutdown: Shutdown, threads: Threads, sockets: Sockets, is_simulated: bool) -> Self {
         Self(Arc::new(Inner {
             clients: AtomicUsize::new(0),
             client_limit: limits::clients(getrlimit(Resource::Nofile).current),
@@ -75,6 +84,7 @@ impl Traffic {
             addresses: watch::Sender::default(),
             is_told: AtomicBool::new(false),
             news: Arc::default(),
+            is_simulated,
             entropy: Entropy::system(),
             clock: Clock::system(),
             threads,
@@ -83,77 +93,27 @@ impl Traffic {
         }))
     }
 
-    /// Serves this table from the next request on.
-    pub fn serve(&self, table: &wire::Table) {
-        let before = self.routes();
-        self.0.passage.set(table.passage.as_ref());
-        let mut known: BTreeMap<(&str, SocketAddr), &Arc<Target>> = BTreeMap::new();
-        let previous: Vec<_> = before.groups.values().map(|group| group.targets()).collect();
-        for target in previous.iter().flat_map(|targets| targets.iter()) {
-            known.insert((&target.group, target.address), target);
-        }
-        let mut groups = BTreeMap::new();
-        for group in &table.target_groups {
-            let addresses = group.targets.iter().filter_map(|text| text.parse::<SocketAddr>().ok());
-            let check = group.health_check.clone().unwrap_or_default();
-            let old = before.groups.get(&group.arn).map(AsRef::as_ref);
-            let fresh = || Arc::new(Signal::new(Arc::clone(&self.0.news)));
-            let signal = old.map_or_else(fresh, |old| Arc::clone(&old.signal));
-            let targets = addresses.map(|address| {
-                let key = (group.arn.as_str(), address);
-                let host = group.hosts.get(&address.to_string()).and_then(|host| host.parse().ok());
-                let is_same = |target: &&Arc<Target>| target.check == check && target.way.host() == host;
-                match known.get(&key).copied().filter(is_same) {
-                    Some(same) => {
-                        known.remove(&key);
-                        same.expects_proxy_header.store(group.tells_client, Ordering::Relaxed);
-                        Arc::clone(same)
-                    }
-                    None => {
-                        let way = match host {
-                            Some(host) => Way::ByHost(self.0.passage.clone(), host),
-                            None if group.is_secure => Way::Secure,
-                            None => Way::Plain,
-                        };
-                        self.begin(group, address, (check.clone(), way), (&table.cookie_key, &signal))
-                    }
-                }
-            });
-            let cookie = cookie::text(&table.cookie_key, &[&group.arn]);
-            let now = Group::new(group, cookie, Arc::clone(&signal), old);
-            now.set_targets(targets.collect(), group, &table.zone);
-            groups.insert(group.arn.clone(), Arc::new(now));
-        }
-        let routes = Routes::new(table, groups, &before);
-        let wanted = routes.places();
-        // Nobody may find a target neither in the table nor among those that leave.
-        let mut leaving = self.0.leaving.lock();
-        *self.0.routes.write() = Arc::new(routes);
-        // Only now: whoever finds one of them gone looks at the table again.
-        for target in known.into_values() {
-            target.leave();
-            leaving.push(Arc::clone(target));
-        }
-        drop(leaving);
-        self.listen(&wanted);
-        self.0.addresses.send_if_modified(|known| {
-            let previous = std::mem::replace(known, Assignment::of(table));
-            previous.addresses != known.addresses || previous.served != known.served
-        });
-        self.0.news.notify_one();
+    /// The targets that this proxy checks, and then those that have left the table and still have requests.
+    pub(crate) fn report(&self) -> Vec<wire::TargetReport> {
+        self.report_some(None)
     }
 
-    /// How every target is.
-    pub(crate) fn report(&self) -> Vec<wire::TargetReport> {
+    /// The same for one group.
+    pub(crate) fn report_group(&self, arn: &str) -> Vec<wire::TargetReport> {
+        self.report_some(Some(arn))
+    }
+
+    fn report_some(&self, arn: Option<&str>) -> Vec<wire::TargetReport> {
         let mut leaving = self.0.leaving.lock();
         let routes = self.routes();
-        let present = routes.groups.values().flat_map(|group| group.targets().to_vec());
-        // Of those that nobody checks it counts whether they have requests once they have left.
-        let present = present.filter(|target| target.judge.is_none());
-        let mut reports: Vec<wire::TargetReport> = present.map(|target| target.report()).collect();
+        let groups: Vec<_> = match arn {
+            Some(arn) => routes.groups.get(arn).map(|group| group.targets()).into_iter().collect(),
+            None => routes.groups.values().map(|group| group.targets()).collect(),
+        };
+        let checked = groups.iter().flat_map(|targets| targets.iter()).filter(|target| target.is_checked());
         leaving.retain(|target| target.requests() > 0);
-        reports.extend(leaving.iter().map(|target| target.report()));
-        reports
+        let draining = leaving.iter().filter(|target| arn.is_none_or(|arn| target.group == arn));
+        checked.chain(draining).map(|target| target.report()).collect()
     }
 
     /// How much every target group was asked for.
@@ -181,9 +141,8 @@ impl Traffic {
         self.0.client_limit
     }
 
-    /// Returns when there is something new to report.
-    pub(crate) async fn news(&self) {
-        self.0.news.notified().await;
+    pub(crate) fn news(&self) -> &News {
+        &self.0.news
     }
 
     /// Whether no client is connected.
@@ -240,32 +199,6 @@ impl Traffic {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.0.clock
-    }
-
-    fn begin(
-        &self,
-        group: &wire::TargetGroup,
-        address: SocketAddr,
-        check: (wire::HealthCheck, Way),
-        (key, signal): (&[u8], &Arc<Signal>),
-    ) -> Arc<Target> {
-        let (scope, signal) = (self.0.shutdown.child(), Arc::clone(signal));
-        let cookie = cookie::text(key, &[&group.arn, &address.to_string()]);
-        let target = Arc::new(Target::new(&group.arn, address, check, cookie, scope, signal));
-        target.expects_proxy_header.store(group.tells_client, Ordering::Relaxed);
-        let is_asked = target.judge.is_none();
-        let (checked, token) = (Arc::clone(&target), target.scope.token().clone());
-        target.scope.spawn("health checks", OnError::Log, async move {
-            let checking = async {
-                if is_asked {
-                    check::watch(Arc::clone(&checked)).await;
-                }
-            };
-            token.run_until_cancelled(async { tokio::join!(checking, checked.pool.sweep()) }).await;
-            checked.pool.clear();
-            Ok::<(), std::convert::Infallible>(())
-        });
-        target
     }
 
     /// Takes the sockets that are wanted, and lets go of the others.

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use berth_proto::ecs::v1::ContainerInstanceStatus;
+use berth_proto::elb::v2 as elb;
 use berth_tests::harness::client::Client;
 use berth_tests::harness::daemon::Daemon;
 use berth_tests::harness::fleet::{Fleet, Member, NETWORK};
-use berth_tests::harness::require_hosts;
 use berth_tests::harness::wait::until;
+use berth_tests::harness::{http, port, require_hosts};
 
 use super::{LATER, SOON};
 
@@ -183,6 +184,74 @@ async fn no_request_fails_while_a_service_rolls_its_host_is_drained_and_the_lead
         let seen = client.finish();
         assert!(seen.failures.is_empty() && seen.answers > 20, "{seen:?}\n{}", proxy.log_tail());
     }
+    drop(proxy);
+    fleet.finish().await;
+}
+
+fn page(text: &str) -> Vec<elb::Action> {
+    let (status_code, message_body) = (Some("200".to_owned()), Some(text.to_owned()));
+    let fixed_response_config =
+        Some(elb::FixedResponseConfig { status_code, message_body, content_type: None });
+    vec![elb::Action {
+        r#type: Some("fixed-response".to_owned()),
+        fixed_response_config,
+        ..Default::default()
+    }]
+}
+
+/// Creates a load balancer with 1.4 MiB of routes, because each of its 16 addresses has all rules. Returns the ARN and the port of its listener.
+async fn large_balancer(fleet: &Fleet, name: &str) -> Result<(Option<String>, u16)> {
+    let (mut api, port) = (fleet.api(), port::reserve()?);
+    let host_addresses = (1..=16).map(|last| format!("127.0.0.{last}")).collect();
+    let request =
+        elb::CreateLoadBalancerRequest { name: Some(name.to_owned()), host_addresses, ..Default::default() };
+    let mut made = api.load_balancers.create_load_balancer(request).await?.into_inner();
+    let request = elb::CreateListenerRequest {
+        load_balancer_arn: made.load_balancers.remove(0).load_balancer_arn,
+        protocol: Some("HTTP".to_owned()),
+        port: Some(port.into()),
+        default_actions: page("old"),
+        ..Default::default()
+    };
+    let listener_arn =
+        api.listeners.create_listener(request).await?.into_inner().listeners.remove(0).listener_arn;
+    for priority in 1..=90 {
+        let methods = Some(elb::ValuesConfig { values: vec!["PUT".to_owned()] });
+        let field = Some("http-request-method".to_owned());
+        let request = elb::CreateRuleRequest {
+            listener_arn: listener_arn.clone(),
+            conditions: vec![elb::RuleCondition {
+                field,
+                http_request_method_config: methods,
+                ..Default::default()
+            }],
+            priority: Some(priority),
+            actions: page(&"x".repeat(1_000)),
+            ..Default::default()
+        };
+        api.rules.create_rule(request).await?;
+    }
+    Ok((listener_arn, port))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_routing_table_over_four_mebibytes_is_served_and_updated() {
+    let fleet = Fleet::builder().controllers(1).agents(0).simulated().start().await;
+    let [first, second, third] = ["a", "b", "c"].map(|name| Box::pin(large_balancer(&fleet, name)));
+    let ((listener_arn, port), ..) = tokio::try_join!(first, second, third).expect("load balancers");
+    let proxy = fleet.start_proxy("proxy").await.expect("a proxy");
+    let serves = async |text: &str| {
+        let body = http::get(SocketAddr::from(([127, 0, 0, 1], port)), "/").await?;
+        ensure!(body == text, "{body}");
+        Ok(())
+    };
+    until("it serves the table", SOON, async || serves("old").await).await;
+    let request =
+        elb::ModifyListenerRequest { listener_arn, default_actions: page("new"), ..Default::default() };
+    fleet.api().listeners.modify_listener(request).await.expect("modified");
+    until("it serves the change", SOON, async || serves("new").await).await;
+    let cached = std::fs::metadata(fleet.scratch("proxy").join("data/routes")).expect("a cache").len();
+    assert!(cached > 4 << 20, "{cached}");
     drop(proxy);
     fleet.finish().await;
 }

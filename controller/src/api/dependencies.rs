@@ -128,10 +128,11 @@ pub trait UsageSource: Send + Sync + 'static {
     async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable>;
 }
 
-/// Who knows what proxies said last: their sessions, here or on another controller.
+/// What the leader has heard from proxies.
+#[async_trait]
 pub trait ProxySource: Send + Sync + 'static {
-    /// What each of them said.
-    fn reports(&self) -> Vec<berth_proto::traffic::v1::Report>;
+    /// The health of the targets of a group, or with an empty ARN of all groups. Nothing if the leader does not respond.
+    async fn reports(&self, arn: &str) -> Vec<berth_proto::traffic::v1::Report>;
 }
 
 /// Metrics, which every controller keeps.

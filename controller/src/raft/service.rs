@@ -13,6 +13,7 @@ use berth_proto::admin::v1::{
 };
 use berth_proto::agent::v1::{OpenLogs, ReadUsage, TaskSamples, Usage};
 use berth_proto::host::v1::{ControllerKeys, DescribeKeyRotationRequest};
+use berth_proto::peer::v1 as peer;
 use berth_proto::peer::v1::open_conduit_request::Message;
 use berth_proto::peer::v1::peers_server::{Peers, PeersServer};
 use berth_proto::peer::v1::{
@@ -84,6 +85,14 @@ impl PeerService {
             )));
         }
         Ok(request.into_inner())
+    }
+
+    /// The same, on a leader with a quorum. A follower that is cut off together with its leader must drop its sessions too.
+    fn open_as_leader<T>(&self, request: Request<T>) -> Result<T, Status> {
+        let (message, leads) = (self.open(request)?, self.consensus.leadership().borrow().is_leader);
+        leads
+            .then_some(message)
+            .ok_or_else(|| Status::unavailable("this controller is not a leader with a quorum"))
     }
 
     fn authenticate<T>(&self, request: &Request<T>) -> Result<(), Status> {
@@ -191,15 +200,33 @@ impl Peers for PeerService {
         &self,
         request: Request<ReportSessionsRequest>,
     ) -> Result<Response<ReportSessionsResponse>, Status> {
-        let message = self.open(request)?;
-        // A follower that is cut off together with its leader must drop its sessions too.
-        if !self.consensus.leadership().borrow().is_leader {
-            return Err(Status::unavailable("this controller is not a leader with a quorum"));
-        }
-        let proxies = self.sessions.hear_proxies(message.proxies);
-        self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
+        let message = self.open_as_leader(request)?;
         self.sessions.report(message.controller_id.into(), message.container_instance_ids).await?;
-        Ok(Response::new(ReportSessionsResponse { proxies }))
+        self.sessions.vouch_for_proxies(message.live_proxies);
+        if message.is_liveness_only {
+            return Ok(Response::new(ReportSessionsResponse::default()));
+        }
+        self.sessions.hear_proxies(message.proxies);
+        self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
+        Ok(Response::new(ReportSessionsResponse { proxies: self.sessions.describe_targets("") }))
+    }
+
+    async fn report_observations(
+        &self,
+        request: Request<peer::ReportObservationsRequest>,
+    ) -> Result<Response<peer::ReportObservationsResponse>, Status> {
+        let message = self.open_as_leader(request)?;
+        self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
+        let unknown_proxies = self.sessions.observe_proxies(message.proxies, &message.counters);
+        Ok(Response::new(peer::ReportObservationsResponse { unknown_proxies }))
+    }
+
+    async fn describe_targets(
+        &self,
+        request: Request<peer::DescribeTargetsRequest>,
+    ) -> Result<Response<peer::DescribeTargetsResponse>, Status> {
+        let summaries = self.sessions.describe_targets(&self.open_as_leader(request)?.target_group);
+        Ok(Response::new(peer::DescribeTargetsResponse { summaries }))
     }
 
     async fn store_metrics(

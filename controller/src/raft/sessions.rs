@@ -6,9 +6,10 @@ use berth_proto::admin::v1::Reconciler;
 use berth_proto::agent::v1::{ConduitInput, LogChunk, OpenLogs, ReadUsage, TaskSamples, Usage};
 use berth_proto::peer::v1::{
     CopyLogsRequest, CopyLogsResponse, ListLogStreamsRequest, ListLogStreamsResponse,
-    MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitStart, ReadLogEventsRequest,
+    MeasureLogGroupsRequest, MeasureLogGroupsResponse, OpenConduitStart, ProxyStatus, ReadLogEventsRequest,
     ReadLogEventsResponse, StoreLogsRequest,
 };
+use berth_proto::traffic::v1 as traffic;
 use futures::Stream;
 use futures::stream::BoxStream;
 use tonic::Status;
@@ -58,16 +59,24 @@ pub trait Sessions: Send + Sync + 'static {
         container_instance_ids: Vec<String>,
     ) -> Result<(), Status>;
 
-    /// The same controller tells what the proxies say that have their session with it, and hears what all say.
-    fn hear_proxies(
-        &self,
-        reports: Vec<berth_proto::traffic::v1::Report>,
-    ) -> Vec<berth_proto::traffic::v1::Report> {
-        reports
+    /// The same controller tells which proxies have a live session with it.
+    fn vouch_for_proxies(&self, _proxies: Vec<traffic::Beat>) {}
+
+    /// Statuses of proxies and increases of their counters. Returns the proxies whose next status has to be whole.
+    fn observe_proxies(&self, _statuses: Vec<ProxyStatus>, _counters: &[traffic::Report]) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Whole reports of proxies, below feature level 17.
+    fn hear_proxies(&self, _reports: Vec<traffic::Report>) {}
+
+    /// The health of the targets of a group, or with an empty ARN of all groups.
+    fn describe_targets(&self, _arn: &str) -> Vec<traffic::Report> {
+        Vec::new()
     }
 
     /// The same controller tells which proxies are there.
-    fn hear_beats(&self, _beats: Vec<berth_proto::traffic::v1::Beat>) {}
+    fn hear_beats(&self, _beats: Vec<traffic::Beat>) {}
 
     /// Log bytes of a task whose agent has its session here.
     async fn read_logs(&self, request: OpenLogs) -> Result<LogStream, Status>;

@@ -208,7 +208,7 @@ impl ClassicLoadBalancers for Handlers {
         &self,
         request: Request<pb::DescribeInstanceHealthRequest>,
     ) -> Answer<pb::DescribeInstanceHealthResponse> {
-        let reports = self.shared().parts.proxies.reports();
+        let reports = self.shared().parts.proxies.reports("").await;
         let answer = self.read(request, |request, view| {
             Ok(pb::DescribeInstanceHealthResponse {
                 instance_states: instance::health(request, view, &reports)?,

@@ -1,4 +1,4 @@
-//! Telling the leader, every second, whose agents are connected here.
+//! Telling the leader, every second, whose agents and proxies are connected here. The call carries nothing else.
 //!
 //! A controller that cannot tell the leader is of no use to its agents: their instances would be declared lost while
 //! they think all is well. It lets them go, and they find another.
@@ -11,7 +11,6 @@ use tokio::time::MissedTickBehavior;
 
 use super::Sessions;
 use super::leases::Leases;
-use crate::samples::News;
 use crate::traffic::{Heard, Proxies};
 
 /// How often. Three reports fit well into the shortest time after which an instance may be declared lost.
@@ -49,23 +48,17 @@ async fn tell_leader(sessions: &Sessions, leases: &Leases, (proxies, heard): (&P
     let Some(leader) = leader else { return false };
     if leader.id == sessions.consensus.id() {
         leases.vouch(live);
-        heard.hear(proxies.reports());
-        sessions.samples.hear(sessions.samples.take_news());
+        heard.vouch(proxies.live());
         // A leader without a quorum still takes itself for the leader: it cannot hear of its successor.
         return sessions.consensus.leadership().borrow().is_leader;
     }
-    let News { tasks: samples, hosts } = sessions.samples.take_news();
     let request = ReportSessionsRequest {
         controller_id: sessions.consensus.id().get(),
         container_instance_ids: live.iter().map(ToString::to_string).collect(),
-        proxies: proxies.reports(),
-        samples,
-        hosts,
+        live_proxies: proxies.live(),
+        is_liveness_only: true,
+        ..ReportSessionsRequest::default()
     };
     let mut client = sessions.consensus.peer_at(&leader.address);
-    let answer = tokio::time::timeout(INTERVAL, client.report_sessions(request)).await;
-    let Ok(Ok(answer)) = answer else { return false };
-    // Clients ask any controller how targets are.
-    heard.hear(answer.into_inner().proxies);
-    true
+    matches!(tokio::time::timeout(INTERVAL, client.report_sessions(request)).await, Ok(Ok(_)))
 }

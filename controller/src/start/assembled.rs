@@ -25,6 +25,7 @@ use crate::api::{self, Api};
 use crate::client::Client;
 use crate::config::Config;
 use crate::console::Console;
+use crate::limits::PROXY_REPORT_BYTES;
 use crate::proposer::Proposer;
 use crate::protocol::internal::Internal;
 use crate::protocol::{Endpoint, Transport};
@@ -41,6 +42,7 @@ use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
 use crate::store::logs::{self, Disk, Quorum};
 use crate::store::metrics::MetricStore;
+use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Heard, Proxies, heartbeat};
 use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
 use crate::{leader, metrics, services, store};
@@ -103,8 +105,8 @@ impl Assembled {
         let filtering = Filtering::new(archive.clone(), consensus.feed().clone(), clock.clone());
         filtering.start(Arc::clone(&measures) as Arc<dyn api::MetricSource>, shutdown);
         let needed = (Arc::new(filtering.clone()) as Arc<dyn logs::LogArchive>, web.clone());
-        let (proxies, heard) =
-            (Proxies::new(consensus.clone(), identity, needed, shutdown.child())?, Heard::default());
+        let proxies = Proxies::new(consensus.clone(), identity, needed, entropy.clone(), shutdown.child())?;
+        let heard = Heard::default();
         let current: leader::Current = Arc::new(watch::channel(None).0);
         let reconciling =
             Arc::new(Reconciling { current: Arc::clone(&current), consensus: consensus.clone() });
@@ -119,7 +121,7 @@ impl Assembled {
             audit: audit.trail.clone(),
             conduits: Arc::new(Ways { sessions: sessions.clone(), consensus: consensus.clone() }),
             usage: Arc::new(Usages { sessions: sessions.clone(), consensus: consensus.clone() }),
-            proxies: Arc::new(heard.clone()),
+            proxies: Arc::new(Targets { heard: heard.clone(), consensus: consensus.clone() }),
             metrics: measures,
             clock: clock.clone(),
             entropy: entropy.clone(),
@@ -155,7 +157,7 @@ impl Assembled {
         let others = Routes::new(PeerService::with_keyring(consensus.clone(), Arc::new(door), keyring))
             .add_service(blobs.peer_server())
             .add_service(AgentsServer::new(sessions.clone()))
-            .add_service(ProxiesServer::new(proxies.clone()));
+            .add_service(ProxiesServer::new(proxies.clone()).max_decoding_message_size(PROXY_REPORT_BYTES));
         let routes = services::routes(&api, others)?;
         let internal = Internal { routes: routes.clone(), entropy: entropy.clone() };
         let client = Client::new(Arc::new(internal), api.handlers());
@@ -198,14 +200,17 @@ impl Assembled {
                 }
                 (silent.silent(view, VOUCHED_WINDOW), silent.returned(view, VOUCHED_WINDOW))
             }),
-            sight: Arc::new(move |view| seen.seen(view)),
+            sight: {
+                let feed = consensus.feed().clone();
+                Arc::new(move |view, now| seen.plan(view, feed.view().level(), now))
+            },
             holders: Arc::new(move |view| live.live(view)),
             measured: Arc::new(move |view| measured.of(&view.scope().region)),
             group_loads: {
                 let samples = samples.clone();
                 Arc::new(move |view, group, now| samples.of_group(view, group, now))
             },
-            loads: Arc::new(move |view, key, now| samples.of(view, key, &said.reports(), now)),
+            loads: Arc::new(move |view, key, now| samples.of(view, key, &said.requests(view, key), now)),
         };
         let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
         let issuer = config.acme_directory.clone().map(|directory| {
@@ -270,6 +275,9 @@ impl Assembled {
         until("minutes", Box::pin(looking));
         until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
         until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
+        until("routing tables", Box::pin(self.proxies.clone().publish()));
+        let observing = observations::report(self.proxies.clone(), self.heard.clone(), samples.clone());
+        until("observations", Box::pin(observing));
         until("JWKS refresh", Box::pin(self.proxies.clone().follow_key_sets()));
         until("proxy heartbeats", Box::pin(heartbeat::report(self.proxies.clone(), self.heard.clone())));
         until(

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use berth_proto::peer::v1::ReportBeatsRequest;
-use berth_proto::traffic::v1 as pb;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{Heard, Proxies};
 
@@ -24,7 +23,7 @@ pub async fn report(proxies: Proxies, heard: Heard) {
         }
         let leader = proxies.consensus.leadership().borrow().leader.clone();
         let Some(leader) = leader else { continue };
-        let (beats, controller_id) = (proxies.beats(), proxies.consensus.id());
+        let (beats, controller_id) = (proxies.roster.lock().beats(), proxies.consensus.id());
         if leader.id == controller_id {
             heard.beat(beats);
             continue;
@@ -34,30 +33,5 @@ pub async fn report(proxies: Proxies, heard: Heard) {
         if let Ok(Err(error)) = timeout(INTERVAL, client.report_beats(request)).await {
             tracing::debug!(%error, "cannot report proxy heartbeats to the leader");
         }
-    }
-}
-
-// === impl Proxies ===
-
-impl Proxies {
-    /// Who is here, and since when nothing was heard. One that is being restarted counts as here until it should be back.
-    fn beats(&self) -> Vec<pb::Beat> {
-        let now = Instant::now();
-        let live = self.live.lock();
-        let present = live.values().filter(|known| known.is_open || known.back_by.is_some_and(|by| by > now));
-        let beat = |known: &super::Known| {
-            let is_back = known.back_by.is_some_and(|by| by > now);
-            let silent = if is_back { Duration::ZERO } else { now - known.heard };
-            let report = &known.report;
-            pb::Beat {
-                proxy_id: report.proxy_id.clone(),
-                host_name: report.host_name.clone(),
-                predecessor: report.predecessor.clone(),
-                can_hold: report.can_hold,
-                region: report.region.clone(),
-                silent_ms: u32::try_from(silent.as_millis()).unwrap_or(u32::MAX),
-            }
-        };
-        present.map(beat).collect()
     }
 }

@@ -1,65 +1,168 @@
-//! What the proxies of all controllers said last. Every controller holds it, and the leader's planners believe it.
+//! What the leader has heard of all proxies. A new leader starts with nothing, and the other controllers send everything again.
+//!
+//! Liveness has a lock of its own, so the liveness call never waits for a planner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_model::core::id::ServiceKey;
+use berth_model::core::time::Timestamp;
 use berth_model::elbv2::plan::address::Live;
-use berth_model::elbv2::plan::target_health::Seen;
+use berth_model::elbv2::plan::target_health::Planner;
+use berth_model::elbv2::plan::votes::Proxy;
+use berth_model::plan::Plan;
 use berth_model::state::State;
+use berth_proto::peer::v1::ProxyStatus;
 use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::api::ProxySource;
+use super::counters::Counters;
+use crate::limits::PROXY_SILENCE;
 
-/// What was said by a proxy that has been silent for longer does not count. Three reports fit into it.
+/// How long a new leader waits for the reports of all controllers. Three reports fit into it.
 const WINDOW: Duration = Duration::from_secs(4);
+
+/// How often the counters of deleted target groups and load balancers are dropped.
+const SWEEP: Duration = Duration::from_secs(600);
 
 /// A proxy that was silent for longer has no address any more. Four beats fit into it.
 const LOST: Duration = Duration::from_secs(1);
 
 /// See the module. Cheap to clone; clones are the same.
 #[derive(Clone, Debug)]
-pub struct Heard(Arc<Mutex<Inner>>);
+pub struct Heard {
+    liveness: Arc<Mutex<Liveness>>,
+    reports: Arc<Mutex<Reports>>,
+}
 
 #[derive(Debug)]
-struct Inner {
+struct Liveness {
     since: Instant,
-    reports: BTreeMap<String, (Instant, pb::Report)>,
-    /// By proxy: when it was there, and who it is.
+    /// By proxy: when it was last heard, and its region.
+    proxies: BTreeMap<String, (Instant, String)>,
+    /// By proxy, where there are virtual IPs: when it was there, and who it is.
     beats: BTreeMap<String, (Instant, pb::Beat)>,
+}
+
+#[derive(Debug, Default)]
+struct Reports {
+    sources: BTreeMap<String, Source>,
+    regions: BTreeMap<String, Region>,
+    /// On a follower below feature level 17: the leader's last response.
+    relayed: Option<(Instant, Vec<pb::Report>)>,
+}
+
+/// A live proxy.
+#[derive(Debug)]
+struct Source {
+    region: String,
+    host: String,
+    heard: Instant,
+    /// Of its last status; 0 without one.
+    version: u64,
+    proofs: Vec<String>,
+    /// Below feature level 17: its last report, for the counters.
+    whole: Option<pb::Report>,
+}
+
+#[derive(Debug, Default)]
+struct Region {
+    planner: Planner,
+    /// Since this controller became the leader.
+    counters: Counters,
+    swept: Option<Instant>,
 }
 
 // === impl Heard ===
 
 impl Default for Heard {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Inner::new())))
+        Self { liveness: Arc::new(Mutex::new(Liveness::new())), reports: Arc::default() }
     }
 }
 
 impl Heard {
     /// Forgets everything: a new leader has heard of nobody yet.
     pub fn reset(&self) {
-        *self.0.lock() = Inner::new();
+        *self.liveness.lock() = Liveness::new();
+        *self.reports.lock() = Reports::default();
     }
 
-    /// What proxies say at this moment.
-    pub fn hear(&self, reports: Vec<pb::Report>) {
-        let now = Instant::now();
-        let mut heard = self.0.lock();
-        heard.reports.retain(|_, (at, _)| now - *at <= WINDOW);
-        heard.reports.extend(reports.into_iter().map(|report| (report.proxy_id.clone(), (now, report))));
+    /// Records that these proxies have a session on some controller.
+    pub fn vouch(&self, proxies: Vec<pb::Beat>) {
+        let mut liveness = self.liveness.lock();
+        liveness.proxies.retain(|_, (at, _)| at.elapsed() <= PROXY_SILENCE);
+        for proxy in proxies {
+            let at = ago(proxy.silent_ms);
+            let known = liveness.proxies.entry(proxy.proxy_id).or_insert((at, proxy.region));
+            known.0 = known.0.max(at);
+        }
+    }
+
+    /// Records statuses and increases of counters. Returns the proxies whose next status has to be whole.
+    pub fn observe(&self, statuses: Vec<ProxyStatus>, counters: &[pb::Report]) -> Vec<String> {
+        let mut reports = self.reports.lock();
+        for report in counters {
+            reports.regions.entry(report.region.clone()).or_default().counters.add(report);
+        }
+        statuses.into_iter().filter_map(|status| reports.hear(status).err()).collect()
+    }
+
+    /// Records whole reports, which followers send below feature level 17.
+    pub fn hear(&self, all: Vec<pb::Report>) {
+        let mut reports = self.reports.lock();
+        for mut report in all {
+            let status = ProxyStatus {
+                proxy_id: report.proxy_id.clone(),
+                targets: std::mem::take(&mut report.targets),
+                proofs: std::mem::take(&mut report.proofs),
+                has_whole_tables: true,
+                region: report.region.clone(),
+                host_name: report.host_name.clone(),
+                ..ProxyStatus::default()
+            };
+            let before = reports.sources.get_mut(&report.proxy_id).and_then(|source| source.whole.take());
+            if let Some(before) = before {
+                reports
+                    .regions
+                    .entry(report.region.clone())
+                    .or_default()
+                    .counters
+                    .add_since(&report, &before);
+            }
+            if reports.hear(status).is_ok()
+                && let Some(source) = reports.sources.get_mut(&report.proxy_id)
+            {
+                source.whole = Some(report);
+            }
+        }
+    }
+
+    /// On a follower below feature level 17: stores the leader's response.
+    pub(super) fn relay(&self, reports: Vec<pb::Report>) {
+        self.reports.lock().relayed = Some((Instant::now(), reports));
+    }
+
+    /// That response, if it is recent.
+    pub(super) fn relayed(&self) -> Vec<pb::Report> {
+        let reports = self.reports.lock();
+        reports
+            .relayed
+            .iter()
+            .filter(|(at, _)| at.elapsed() <= WINDOW)
+            .flat_map(|(_, all)| all.clone())
+            .collect()
     }
 
     /// That proxies are there, as the controllers say that have their sessions. Who has just moved on is still told of by the one before.
     pub fn beat(&self, beats: Vec<pb::Beat>) {
         let now = Instant::now();
-        let mut heard = self.0.lock();
+        let mut heard = self.liveness.lock();
         heard.beats.retain(|_, (at, _)| now - *at <= WINDOW);
         for beat in beats {
-            let at = now.checked_sub(Duration::from_millis(beat.silent_ms.into())).unwrap_or(now);
+            let at = ago(beat.silent_ms);
             let known = heard.beats.entry(beat.proxy_id.clone()).or_insert_with(|| (at, beat.clone()));
             if known.0 <= at {
                 *known = (at, beat);
@@ -67,27 +170,69 @@ impl Heard {
         }
     }
 
-    /// What proxies said lately.
-    pub fn reports(&self) -> Vec<pb::Report> {
-        let heard = self.0.lock();
-        let fresh = heard.reports.values().filter(|(at, _)| at.elapsed() <= WINDOW);
-        fresh.map(|(_, report)| report.clone()).collect()
+    /// One report for each region, with the health of the targets of one group. An empty ARN selects all groups.
+    pub fn targets(&self, arn: &str) -> Vec<pb::Report> {
+        let report = |(name, region): (&String, &Region)| pb::Report {
+            targets: region.planner.summary(arn),
+            ..Counters::default().report(name)
+        };
+        self.reports.lock().regions.iter().map(report).collect()
     }
 
-    /// What the proxies of a region say; nothing as long as some may not have been heard yet.
-    pub fn seen(&self, view: &State) -> Option<Vec<Seen>> {
-        let heard = self.0.lock();
-        if heard.since.elapsed() <= WINDOW {
-            return None;
+    /// One report for each region, with the sums of all counters and optionally the health of all targets. Its lists are sorted by ARN.
+    pub fn totals(&self, with_targets: bool) -> Vec<pb::Report> {
+        let report = |(name, region): (&String, &Region)| pb::Report {
+            targets: if with_targets { region.planner.summary("") } else { Vec::new() },
+            ..region.counters.report(name)
+        };
+        self.reports.lock().regions.iter().map(report).collect()
+    }
+
+    /// The number of requests to each target group of a service, as one report. None without a proxy.
+    pub fn requests(&self, view: &State, key: &ServiceKey) -> Vec<pb::Report> {
+        let (reports, name) = (self.reports.lock(), &view.scope().region);
+        let region = reports.regions.get(name).filter(|region| !region.planner.votes.is_empty());
+        let Some((region, service)) = region.zip(view.service(key)) else { return Vec::new() };
+        let group = |arn: &str| pb::TargetGroupReport {
+            arn: arn.to_owned(),
+            requests: region.counters.groups.get(arn).map_or(0, |group| group.requests),
+            ..pb::TargetGroupReport::default()
+        };
+        let arns = service.spec.load_balancers.iter().map(|balancer| balancer.target_group_arn());
+        let target_groups = arns.filter(|arn| region.planner.is_served(arn)).map(group).collect();
+        vec![pb::Report { target_groups, ..Counters::default().report(name) }]
+    }
+
+    /// Whether a region has proxies, and all of them respond to this ACME challenge.
+    pub fn has_proof(&self, region: &str, token: &str) -> bool {
+        let reports = self.reports.lock();
+        let mut here = reports.sources.values().filter(|source| source.region == region).peekable();
+        here.peek().is_some() && here.all(|source| source.proofs.iter().any(|known| known == token))
+    }
+
+    /// Plans the target health of a region. The plan is empty as long as some proxies may not have been heard yet.
+    pub fn plan(&self, view: &State, level: u32, now: Timestamp) -> Plan {
+        let mut reports = self.reports.lock();
+        let liveness = self.liveness.lock();
+        if liveness.since.elapsed() <= WINDOW {
+            return Plan::default();
         }
-        let of_region = |report: &&pb::Report| report.region == view.scope().region;
-        let fresh = heard.reports.values().filter(|(at, _)| at.elapsed() <= WINDOW).map(|(_, report)| report);
-        Some(fresh.filter(of_region).map(Seen::from).collect())
+        reports.follow(&liveness);
+        drop(liveness);
+        let region = reports.regions.entry(view.scope().region.clone()).or_default();
+        let plan = region.planner.plan(view, level, now);
+        if region.swept.get_or_insert_with(Instant::now).elapsed() > SWEEP {
+            let (planner, scope) = (&region.planner, view.scope());
+            region.counters.groups.retain(|arn, _| planner.is_served(arn));
+            region.counters.balancers.retain(|arn, _| view.elb().balancer(arn, scope).is_some());
+            region.swept = None;
+        }
+        plan
     }
 
     /// The proxies of a region that can have addresses now; nothing as long as some may not have been heard yet.
     pub fn live(&self, view: &State) -> Option<Vec<Live>> {
-        let heard = self.0.lock();
+        let heard = self.liveness.lock();
         if heard.since.elapsed() <= LOST {
             return None;
         }
@@ -103,17 +248,70 @@ impl Heard {
     }
 }
 
-impl ProxySource for Heard {
-    fn reports(&self) -> Vec<pb::Report> {
-        Self::reports(self)
+fn ago(ms: u32) -> Instant {
+    let now = Instant::now();
+    now.checked_sub(Duration::from_millis(ms.into())).unwrap_or(now)
+}
+
+// === impl Liveness ===
+
+impl Liveness {
+    fn new() -> Self {
+        Self { since: Instant::now(), proxies: BTreeMap::new(), beats: BTreeMap::new() }
     }
 }
 
-// === impl Inner ===
+// === impl Reports ===
 
-impl Inner {
-    fn new() -> Self {
-        Self { since: Instant::now(), reports: BTreeMap::new(), beats: BTreeMap::new() }
+impl Reports {
+    /// Fails with the proxy's id if the status does not fit what is known.
+    fn hear(&mut self, status: ProxyStatus) -> Result<(), String> {
+        let (id, heard, is_whole) = (status.proxy_id, ago(status.silent_ms), status.base == 0);
+        if is_whole {
+            // The proxy has moved, and its previous controller has not noticed yet.
+            if self.sources.get(&id).is_some_and(|known| known.version != 0 && known.heard > heard) {
+                return Err(id);
+            }
+            self.sources.insert(id.clone(), Source::new(status.region, status.host_name, heard));
+        }
+        let source = self.sources.get_mut(&id).filter(|source| is_whole || source.version == status.base);
+        let Some(source) = source else { return Err(id) };
+        (source.heard, source.version, source.proofs) = (heard, status.version, status.proofs);
+        let proxy = Proxy {
+            host: source.host.clone(),
+            revision: status.revision,
+            has_whole_tables: status.has_whole_tables,
+            has_error: status.has_error,
+        };
+        let region = self.regions.entry(source.region.clone()).or_default();
+        region.planner.votes.hear(&id, proxy, &status.targets, is_whole);
+        Ok(())
+    }
+
+    /// Adds the proxies that are live but have not reported, and removes those that are silent.
+    fn follow(&mut self, liveness: &Liveness) {
+        let now = Instant::now();
+        for (id, (at, region)) in liveness.proxies.iter().filter(|(_, (at, _))| now - *at <= PROXY_SILENCE) {
+            if !self.sources.contains_key(id) {
+                self.sources.insert(id.clone(), Source::new(region.clone(), String::new(), *at));
+                self.regions.entry(region.clone()).or_default().planner.votes.expect(id);
+            }
+        }
+        let is_silent = |id: &String, source: &mut Source| {
+            now - source.heard > PROXY_SILENCE
+                && liveness.proxies.get(id).is_none_or(|(at, _)| now - *at > PROXY_SILENCE)
+        };
+        for (id, source) in self.sources.extract_if(.., is_silent) {
+            self.regions.entry(source.region).or_default().planner.votes.forget(&id);
+        }
+    }
+}
+
+// === impl Source ===
+
+impl Source {
+    const fn new(region: String, host: String, heard: Instant) -> Self {
+        Self { region, host, heard, version: 0, proofs: Vec::new(), whole: None }
     }
 }
 

@@ -81,11 +81,6 @@ impl Tables {
         self.holders.get(&address)
     }
 
-    /// The addresses that a proxy has.
-    pub fn held_by<'a>(&'a self, proxy: &'a str) -> impl Iterator<Item = Ipv4Addr> {
-        self.holders.iter().filter(move |(_, holder)| holder.proxy == proxy).map(|(address, _)| *address)
-    }
-
     /// The addresses that one host at a time has to have. Each machine has the loopback ones itself.
     pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
         let all = self.balancers().filter_map(|balancer| balancer.address);

@@ -9,13 +9,16 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::ecs::task::{DesiredStatus, Health, Task};
 use crate::elbv2::address::Holder;
+use crate::elbv2::health::{GroupHealth, HealthNote};
 use crate::elbv2::{Command, Listener, LoadBalancer, Standing, StandingNote, TargetGroup, in_use, shares};
 
 /// Earlier controllers let two load balancers take a port at once.
 const PORT_CHECK_LEVEL: u32 = 16;
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
-    if context.state.vpcs().has_resources() && !matches!(command, Command::HoldAddresses(_)) {
+    if context.state.vpcs().has_resources()
+        && !matches!(command, Command::HoldAddresses(_) | Command::NoteHealth(_))
+    {
         // Agents know the subnets, the ports and the targets of load balancers.
         context.changed(Change::Vpc);
     }
@@ -31,6 +34,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
         Command::DeleteGroup(name) => delete_group(context, name),
         Command::PutGroup(group) => put_group(context, group),
         Command::HoldAddresses(moves) => hold(context, moves),
+        Command::NoteHealth(notes) => note_health(context, notes),
     }
 }
 
@@ -41,6 +45,31 @@ fn hold(context: &mut Context<'_>, moves: &[(Ipv4Addr, Holder)]) -> Reply {
     let mut any = false;
     for (address, holder) in moves.iter().filter(|(address, _)| wanted.contains(address)) {
         any |= tables.holders.insert(*address, holder.clone()).as_ref() != Some(holder);
+    }
+    if any { APPLIED } else { UNCHANGED }
+}
+
+/// Notes on target groups that were deleted meanwhile are ignored.
+fn note_health(context: &mut Context<'_>, notes: &[HealthNote]) -> Reply {
+    let tables = &mut context.state.elb;
+    let mut any = false;
+    for note in notes {
+        if tables.groups.get(&note.group).is_none_or(|group| group.id != note.id) {
+            continue;
+        }
+        let known = tables.health.get(&note.group).map(AsRef::as_ref);
+        let mut next: GroupHealth = known.cloned().unwrap_or_default();
+        next.checkers.clone_from(&note.checkers);
+        for (address, verdict) in &note.verdicts {
+            match verdict {
+                Some(verdict) => next.verdicts.insert(*address, verdict.clone()),
+                None => next.verdicts.remove(address),
+            };
+        }
+        if known != Some(&next) {
+            tables.health.insert(note.group.clone(), Arc::new(next));
+            any = true;
+        }
     }
     if any { APPLIED } else { UNCHANGED }
 }
@@ -130,6 +159,7 @@ fn delete_group(context: &mut Context<'_>, name: &str) -> Reply {
         return Err(in_use(&arn).into());
     }
     context.state.elb.groups.remove(name);
+    context.state.elb.health.remove(name);
     APPLIED
 }
 

@@ -20,6 +20,9 @@ const WITH_NAMES: u32 = 5;
 /// Tables that have targets which are reached by the proxies of their hosts.
 const WITH_PASSAGES: u32 = 6;
 
+/// Tables that come as updates.
+pub const WITH_UPDATES: u32 = 7;
+
 /// A table for a proxy that understands tables of this level, and may have the keys of certificates or not: what it would serve otherwise than
 /// it was meant is left out.
 pub fn understood(mut table: wire::Table, level: u32, has_keys: bool) -> wire::Table {

@@ -1,4 +1,6 @@
 //! The planners of Elastic Load Balancing.
 
 pub mod address;
+pub mod checkers;
 pub mod target_health;
+pub mod votes;

@@ -4,6 +4,9 @@ use crate::elbv2::Tables;
 use crate::state::State;
 
 pub mod handover;
+pub mod hosts;
+pub mod members;
+pub mod routes;
 pub mod table;
 pub mod target;
 pub mod weight;

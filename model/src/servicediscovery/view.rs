@@ -4,6 +4,7 @@ use crate::core::id::ServiceKey;
 use crate::servicediscovery::{Name, Tables};
 use crate::state::State;
 
+pub(crate) mod admission;
 pub mod alias;
 pub mod connect;
 pub mod dns;

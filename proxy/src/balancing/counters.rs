@@ -68,6 +68,18 @@ impl Tally {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
+    pub(crate) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    /// Whether nothing was counted since a report.
+    pub(crate) fn is_at(&self, report: &wire::TargetGroupReport) -> bool {
+        let count = |counted: &AtomicU64| counted.load(Ordering::Relaxed);
+        let totals = [&self.requests, &self.unreachable, &self.latency_us].map(count);
+        totals == [report.requests, report.unreachable, report.latency_us]
+            && self.answers.iter().map(count).eq(report.answers.iter().copied())
+    }
+
     /// A target began to answer after this time.
     pub(crate) fn answered(&self, status: u16, after: Duration) {
         if let Some(answers) = usize::from(status / 100).checked_sub(1).and_then(|at| self.answers.get(at)) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use berth_process::entropy::Entropy;
 use berth_proto::traffic::v1 as wire;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use wire::Algorithm;
 
 use crate::balancing::candidates::{Candidates, Members};
@@ -34,6 +34,8 @@ pub(crate) struct Group {
     /// Shared with its targets.
     pub(crate) signal: Arc<Signal>,
     candidates: RwLock<Candidates>,
+    /// The message that its targets came from.
+    told: Mutex<Arc<wire::TargetGroup>>,
 }
 
 /// A near target has so many more requests under way than others before those are asked.
@@ -65,6 +67,7 @@ impl Group {
             tally: before.map(|before| Arc::clone(&before.tally)).unwrap_or_default(),
             signal,
             candidates: RwLock::default(),
+            told: Mutex::default(),
         }
     }
 
@@ -72,13 +75,40 @@ impl Group {
         Arc::clone(&self.candidates.read().members.all)
     }
 
+    pub(crate) fn told(&self) -> Arc<wire::TargetGroup> {
+        Arc::clone(&self.told.lock())
+    }
+
+    /// Whether a message describes it as it is.
+    pub(crate) fn is(&self, told: &Arc<wire::TargetGroup>) -> bool {
+        let own = self.told();
+        Arc::ptr_eq(&own, told) || own == *told
+    }
+
+    /// Whether a message differs at most in what [`Self::set_targets`] and the targets take from it.
+    pub(crate) fn has_settings_of(&self, told: &wire::TargetGroup) -> bool {
+        let own = self.told();
+        let numbers = |it: &wire::TargetGroup| {
+            (
+                it.protocol,
+                it.algorithm,
+                it.tells_client,
+                it.slow_start_s,
+                it.least_healthy,
+                it.least_healthy_percent,
+            )
+        };
+        numbers(&own) == numbers(told) && own.stickiness == told.stickiness
+    }
+
     /// Replaces the targets. `zone` is this proxy's.
-    pub(crate) fn set_targets(&self, targets: Vec<Arc<Target>>, told: &wire::TargetGroup, zone: &str) {
+    pub(crate) fn set_targets(&self, targets: Vec<Arc<Target>>, told: Arc<wire::TargetGroup>, zone: &str) {
         let near = told.zones.iter().filter(|(_, of)| !zone.is_empty() && *of == zone);
         let near = near.filter_map(|(address, _)| address.parse().ok()).collect();
         let members = Arc::new(Members::new(targets, near, self.stickiness.is_some()));
         let candidates = Candidates::new(members, self.signal.version(), self.slow_start);
         *self.candidates.write() = candidates;
+        *self.told.lock() = told;
     }
 
     /// The target for the next request, other than those that were tried. If too few are healthy, all are used: one that only seems

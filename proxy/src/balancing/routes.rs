@@ -1,4 +1,4 @@
-//! A table, ready to be looked at. It never changes; what is costly to make is taken over from the one before.
+//! A table, ready to be looked at. Only the targets of its groups change. Unchanged listeners are taken over from the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::traffic::v1 as wire;
-use http::request::Parts;
 use prost::Message as _;
 use wire::rule::Action as Told;
 
@@ -35,7 +34,28 @@ pub(crate) struct Routes {
     pub(crate) proofs: BTreeMap<String, String>,
     /// By who publishes them.
     key_sets: BTreeMap<String, Arc<KeySet>>,
-    /// By what they were made of.
+    /// This proxy's.
+    pub(crate) zone: String,
+    pub(crate) cookie_key: Vec<u8>,
+}
+
+/// A table whose entries are shared with their previous versions.
+#[derive(Debug)]
+pub(crate) struct Parts<'a> {
+    /// Its listeners, groups and certificates are ignored.
+    pub(crate) settings: &'a wire::Table,
+    pub(crate) listeners: Vec<Arc<wire::Listener>>,
+    pub(crate) groups: Vec<Arc<wire::TargetGroup>>,
+    pub(crate) certificates: Vec<wire::Certificate>,
+}
+
+/// What a listener was made of.
+#[derive(Debug, Default)]
+struct Origin {
+    told: Arc<wire::Listener>,
+    /// The groups that it names. One that was not in the table is `None`.
+    groups: BTreeMap<String, Option<Arc<Group>>>,
+    /// By their encoded conditions.
     matchers: BTreeMap<Vec<u8>, Arc<Matcher>>,
 }
 
@@ -67,6 +87,7 @@ pub(crate) struct Listener {
     /// The ARN of its load balancer; empty for Service Connect.
     pub(crate) load_balancer: String,
     pub(crate) counters: Arc<ListenerCounters>,
+    origin: Origin,
 }
 
 /// Addresses that carriers and overlays use inside. Source: RFC 6598.
@@ -77,27 +98,46 @@ const fn anywhere(port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port)
 }
 
+fn is_shared<T>(one: Option<&Arc<T>>, other: Option<&Arc<T>>) -> bool {
+    one.map(Arc::as_ptr) == other.map(Arc::as_ptr)
+}
+
 fn place(told: &wire::Listener) -> Option<SocketAddrV4> {
     let address = if told.address.is_empty() { Ipv4Addr::UNSPECIFIED } else { told.address.parse().ok()? };
     Some(SocketAddrV4::new(address, u16::try_from(told.port).ok()?))
+}
+
+// === impl Parts ===
+
+impl<'a> Parts<'a> {
+    pub(crate) fn of(table: &'a wire::Table) -> Self {
+        Self {
+            settings: table,
+            listeners: table.listeners.iter().cloned().map(Arc::new).collect(),
+            groups: table.target_groups.iter().cloned().map(Arc::new).collect(),
+            certificates: table.certificates.clone(),
+        }
+    }
 }
 
 // === impl Routes ===
 
 impl Routes {
     /// What a table says, once its groups are there.
-    pub(crate) fn new(table: &wire::Table, groups: BTreeMap<String, Arc<Group>>, before: &Self) -> Self {
-        let mut routes = Self { groups, proofs: table.proofs.clone(), ..Self::default() };
+    pub(crate) fn new(parts: &Parts<'_>, groups: BTreeMap<String, Arc<Group>>, before: &Self) -> Self {
+        let table = parts.settings;
+        let (zone, cookie_key) = (table.zone.clone(), table.cookie_key.clone());
+        let mut routes = Self { groups, proofs: table.proofs.clone(), zone, cookie_key, ..Self::default() };
         for (url, text) in &table.key_sets {
             let known = before.key_sets.get(url).filter(|known| known.is(text));
             let keys = known.cloned().unwrap_or_else(|| Arc::new(KeySet::new(text)));
             routes.key_sets.insert(url.clone(), keys);
         }
-        for told in &table.listeners {
+        for told in &parts.listeners {
             let Some(at) = place(told) else { continue };
-            let listener = routes.listener(told, &table.certificates, before);
+            let listener = routes.listener(told, &parts.certificates, before);
             let all = if told.is_datagram { &mut routes.datagrams } else { &mut routes.listeners };
-            all.insert(at, Arc::new(listener));
+            all.insert(at, listener);
             routes
                 .owned
                 .extend(Some(*at.ip()).filter(|address| !address.is_unspecified() && !told.is_host_address));
@@ -152,44 +192,53 @@ impl Routes {
         places
     }
 
+    /// The previous listener of the same place if nothing that it was made of has changed, or a new one.
     fn listener(
         &mut self,
-        told: &wire::Listener,
+        told: &Arc<wire::Listener>,
         certificates: &[wire::Certificate],
         before: &Self,
-    ) -> Listener {
-        let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, before)).collect();
-        if rules.is_empty() {
-            // So an earlier controller says it.
-            let forward = Forward { shares: self.shares(&told.shares), sticky_s: 0 };
-            rules.push(Rule {
-                matcher: Arc::default(),
-                action: Action::Forward(forward),
-                priority: 0,
-                guard: None,
-            });
-        }
-        let previous = place(told).and_then(|at| before.listeners.get(&at));
+    ) -> Arc<Listener> {
+        let all = if told.is_datagram { &before.datagrams } else { &before.listeners };
+        let previous = place(told).and_then(|at| all.get(&at));
         let previous = previous.filter(|previous| previous.load_balancer == told.load_balancer);
         let known = previous.and_then(|previous| previous.tls.as_ref());
+        let speaks_http = told.stream_idle_timeout_s == 0;
+        let tls = told.tls.as_ref().and_then(|tls| Secure::new(tls, certificates, speaks_http, known));
         let faults = if told.load_balancer.is_empty() {
             Arc::default()
         } else {
             let known = before.faults.get(&told.load_balancer).cloned().unwrap_or_default();
             Arc::clone(self.faults.entry(told.load_balancer.clone()).or_insert(known))
         };
+        let is_same = |previous: &&Arc<Listener>| {
+            let mut key_sets = told.rules.iter().filter_map(|rule| Some(&rule.token.as_ref()?.key_set));
+            (Arc::ptr_eq(&previous.origin.told, told) || previous.origin.told == *told)
+                && is_shared(known, tls.as_ref())
+                && previous.origin.groups.iter().all(|(arn, it)| is_shared(it.as_ref(), self.groups.get(arn)))
+                && key_sets.all(|url| is_shared(before.key_sets.get(url), self.key_sets.get(url)))
+        };
+        if let Some(same) = previous.filter(is_same) {
+            return Arc::clone(same);
+        }
+        let mut origin = Origin { told: Arc::clone(told), ..Origin::default() };
+        let old = previous.map(|previous| &previous.origin);
+        let mut rules: Vec<Rule> = told.rules.iter().map(|rule| self.rule(rule, &mut origin, old)).collect();
+        if rules.is_empty() {
+            // So an earlier controller says it.
+            let forward = Forward { shares: self.shares(&told.shares, &mut origin), sticky_s: 0 };
+            let action = Action::Forward(forward);
+            rules.push(Rule { matcher: Arc::default(), action, priority: 0, guard: None });
+        }
         let blocks = |all: &[String]| all.iter().filter_map(|text| Block::parse(text)).collect();
-        Listener {
+        Arc::new(Listener {
             rules,
             http: told.http.clone().unwrap_or_default(),
             sources: told.is_restricted.then(|| blocks(&told.sources)),
             barred: blocks(&told.barred),
             is_internal: told.is_internal,
             is_secure: told.tls.is_some(),
-            tls: told
-                .tls
-                .as_ref()
-                .and_then(|tls| Secure::new(tls, certificates, told.stream_idle_timeout_s == 0, known)),
+            tls,
             stream: Some(Duration::from_secs(told.stream_idle_timeout_s.into())).filter(|it| !it.is_zero()),
             access_log: Some(told.access_log.as_str()).filter(|arn| !arn.is_empty()).map(Arc::from),
             faults,
@@ -197,19 +246,20 @@ impl Routes {
             is_service_connect: told.is_of_names,
             load_balancer: told.load_balancer.clone(),
             counters: previous.map(|previous| Arc::clone(&previous.counters)).unwrap_or_default(),
-        }
+            origin,
+        })
     }
 
-    fn rule(&mut self, told: &wire::Rule, before: &Self) -> Rule {
+    fn rule(&self, told: &wire::Rule, origin: &mut Origin, old: Option<&Origin>) -> Rule {
         let key = wire::Rule { action: None, priority: 0, token: None, ..told.clone() }.encode_to_vec();
-        let known = self.matchers.get(&key).or_else(|| before.matchers.get(&key)).cloned();
+        let known = origin.matchers.get(&key).or_else(|| old?.matchers.get(&key)).cloned();
         let matcher = known.unwrap_or_else(|| Arc::new(Matcher::new(told)));
-        self.matchers.insert(key, Arc::clone(&matcher));
+        origin.matchers.insert(key, Arc::clone(&matcher));
         let action = match &told.action {
             Some(Told::Redirect(redirect)) => Action::Redirect(redirect.clone()),
             Some(Told::Reply(reply)) => Action::Reply(reply.clone()),
             Some(Told::Forward(forward)) => {
-                let shares = self.shares(&forward.shares);
+                let shares = self.shares(&forward.shares, origin);
                 Action::Forward(Forward { shares, sticky_s: forward.sticky_s })
             }
             // Something that this proxy does not know goes nowhere.
@@ -219,9 +269,11 @@ impl Routes {
         Rule { matcher, action, priority: told.priority, guard }
     }
 
-    fn shares(&self, told: &[wire::Share]) -> Vec<(Arc<Group>, u64)> {
+    fn shares(&self, told: &[wire::Share], origin: &mut Origin) -> Vec<(Arc<Group>, u64)> {
         let share = |share: &wire::Share| {
-            Some((Arc::clone(self.groups.get(&share.target_group)?), share.weight.into()))
+            let group = self.groups.get(&share.target_group).cloned();
+            origin.groups.insert(share.target_group.clone(), group.clone());
+            Some((group?, share.weight.into()))
         };
         told.iter().filter_map(share).collect()
     }
@@ -231,7 +283,7 @@ impl Routes {
 
 impl Listener {
     /// What is done with a request: the first rule of which all conditions hold.
-    pub(crate) fn rule(&self, head: &mut Parts, peer: IpAddr) -> Result<&Rule, Fault> {
+    pub(crate) fn rule(&self, head: &mut http::request::Parts, peer: IpAddr) -> Result<&Rule, Fault> {
         select(&self.rules, head, peer)
     }
 
@@ -282,7 +334,8 @@ mod tests {
                 sources: sources.unwrap_or_default().iter().map(|one| (*one).to_owned()).collect(),
                 ..wire::Listener::default()
             };
-            Routes::default().listener(&told, &[], &Routes::default())
+            Arc::into_inner(Routes::default().listener(&Arc::new(told), &[], &Routes::default()))
+                .expect("it is new")
         };
         let (public, private): (IpAddr, IpAddr) =
             ("203.0.113.1".parse().expect("one"), "100.65.0.1".parse().expect("one"));
@@ -306,7 +359,7 @@ mod tests {
         };
         let all = vec![listener("", 80, 1), listener("10.0.0.1", 80, 2), listener("10.0.0.2", 443, 3)];
         let table = wire::Table { listeners: all, ..wire::Table::default() };
-        let routes = Routes::new(&table, BTreeMap::new(), &Routes::default());
+        let routes = Routes::new(&Parts::of(&table), BTreeMap::new(), &Routes::default());
         let found = |text: &str| {
             let found = routes.find(text.parse().expect("a socket"));
             found.map_or(0, |listener| listener.idle_timeout().as_secs())
@@ -326,9 +379,10 @@ mod tests {
         };
         let rule = wire::Rule { conditions: vec![condition], ..wire::Rule::default() };
         let listener = wire::Listener { port: 80, rules: vec![rule], ..wire::Listener::default() };
-        let table = wire::Table { listeners: vec![listener], ..wire::Table::default() };
-        let first = Routes::new(&table, BTreeMap::new(), &Routes::default());
-        let second = Routes::new(&table, BTreeMap::new(), &first);
+        let mut table = wire::Table { listeners: vec![listener], ..wire::Table::default() };
+        let first = Routes::new(&Parts::of(&table), BTreeMap::new(), &Routes::default());
+        table.listeners[0].is_internal = true;
+        let second = Routes::new(&Parts::of(&table), BTreeMap::new(), &first);
         let matcher = |routes: &Routes| Arc::clone(&routes.find(anywhere(80)).expect("one").rules[0].matcher);
         assert!(Arc::ptr_eq(&matcher(&first), &matcher(&second)));
     }

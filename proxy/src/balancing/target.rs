@@ -11,6 +11,7 @@ use berth_proto::traffic::v1::{HealthCheck, TargetHealth, TargetReport};
 use parking_lot::RwLock;
 use tokio::task::yield_now;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::balancing::signal::Signal;
 use crate::health::outlier::Judge;
@@ -30,6 +31,8 @@ pub(crate) struct Target {
     state: RwLock<State>,
     /// What its answers say, where nobody asks it how it is.
     pub(crate) judge: Option<Judge>,
+    /// Failed connections, which count while other proxies run its health checks.
+    outlier: Judge,
     requests: AtomicUsize,
     is_leaving: AtomicBool,
     pub(crate) pool: Pool,
@@ -51,11 +54,18 @@ pub(crate) enum Way {
     ByHost(Passage, Ipv4Addr),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct State {
+    /// The result of this proxy's health checks. Once there is one, it overrides the verdict here.
     health: TargetHealth,
-    since: Instant,
     detail: String,
+    /// Whether the majority of its checkers finds it healthy.
+    has_good_verdict: bool,
+    /// Whether other proxies run its health checks.
+    is_followed: bool,
+    /// Ends the health checks here.
+    checks: Option<CancellationToken>,
+    healthy_since: Option<Instant>,
 }
 
 /// A request that is under way, until this is dropped.
@@ -75,7 +85,14 @@ impl Target {
     ) -> Self {
         let judge = (check.interval_ms == 0).then(|| Judge::new(Arc::clone(&signal)));
         let health = if judge.is_some() { TargetHealth::Healthy } else { TargetHealth::Initial };
-        let state = State { health, since: Instant::now(), detail: String::new() };
+        let state = State {
+            health,
+            detail: String::new(),
+            has_good_verdict: false,
+            is_followed: false,
+            checks: None,
+            healthy_since: judge.is_some().then(Instant::now),
+        };
         Self {
             group: group.to_owned(),
             address,
@@ -84,6 +101,7 @@ impl Target {
             cookie,
             state: RwLock::new(state),
             judge,
+            outlier: Judge::new(Arc::clone(&signal)),
             requests: AtomicUsize::new(0),
             is_leaving: AtomicBool::new(false),
             pool: Pool::default(),
@@ -99,43 +117,82 @@ impl Target {
 
     /// When it became healthy, if it is.
     pub(crate) fn healthy_since(&self) -> Option<Instant> {
-        let state = self.state.read();
-        (state.health == TargetHealth::Healthy).then_some(state.since)
+        self.state.read().healthy_since
     }
 
     /// When its ejection ends, if it is ejected.
     pub(crate) fn ejected_until(&self) -> Option<Instant> {
-        self.judge.as_ref()?.out_until()
+        self.judge.as_ref().or_else(|| self.state.read().is_followed.then_some(&self.outlier))?.out_until()
     }
 
     /// Records whether it accepted a new connection.
     pub(crate) fn note_connection(&self, is_accepted: bool) {
-        if let Some(judge) = self.judge.as_ref().filter(|_| !is_accepted) {
-            judge.note(false);
+        match &self.judge {
+            // Its responses count, and an accepted connection must not excuse them.
+            Some(_) if is_accepted => {}
+            Some(judge) => judge.note(false),
+            None => self.outlier.note(is_accepted),
         }
     }
 
+    /// Records the result of this proxy's health checks.
     pub(crate) fn set_health(&self, health: TargetHealth, detail: String) {
         let mut state = self.state.write();
         state.detail = detail;
-        if state.health != health {
-            (state.health, state.since) = (health, Instant::now());
-            self.signal.invalidate();
+        if std::mem::replace(&mut state.health, health) != health {
+            self.settle(&mut state);
             self.signal.report();
         }
     }
 
+    /// Records whether the majority of its checkers finds it healthy.
+    pub(crate) fn set_verdict(&self, is_healthy: bool) {
+        let mut state = self.state.write();
+        state.has_good_verdict = is_healthy;
+        self.settle(&mut state);
+    }
+
+    /// Records whether this proxy runs its health checks. If they have to start now, returns the token that ends them.
+    pub(crate) fn set_checked(&self, is_checked: bool) -> Option<CancellationToken> {
+        let mut state = self.state.write();
+        if self.judge.is_some() || (state.checks.is_some(), state.is_followed) == (is_checked, !is_checked) {
+            return None;
+        }
+        state.checks.take().inspect(CancellationToken::cancel);
+        state.checks = is_checked.then(|| self.scope.token().child_token());
+        (state.health, state.detail, state.is_followed) = (TargetHealth::Initial, String::new(), !is_checked);
+        self.settle(&mut state);
+        self.signal.invalidate();
+        self.signal.report();
+        state.checks.clone()
+    }
+
+    fn settle(&self, state: &mut State) {
+        let follows = state.is_followed || state.health == TargetHealth::Initial;
+        let is_healthy = if follows { state.has_good_verdict } else { state.health == TargetHealth::Healthy };
+        if is_healthy != state.healthy_since.is_some() {
+            state.healthy_since = is_healthy.then(Instant::now);
+            self.signal.invalidate();
+        }
+    }
+
+    /// Whether this proxy runs its health checks.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.state.read().checks.is_some()
+    }
+
     pub(crate) fn report(&self) -> TargetReport {
-        let State { health, detail, .. } = self.state.read().clone();
-        let health = if self.has_left() { TargetHealth::Draining } else { health };
+        let state = self.state.read();
+        let health = if self.has_left() { TargetHealth::Draining } else { state.health };
         let (target_group, address) = (self.group.clone(), self.address.to_string());
-        TargetReport { target_group, address, health: health.into(), detail }
+        TargetReport { target_group, address, health: health.into(), detail: state.detail.clone() }
     }
 
     /// No request is sent here from now on.
     pub(crate) fn leave(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);
         self.scope.trigger();
+        self.signal.report();
     }
 
     pub(crate) fn has_left(&self) -> bool {

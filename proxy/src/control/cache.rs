@@ -1,4 +1,7 @@
-//! The last table, on disk: what is served until a controller answers.
+//! The last table, on disk. It is served until a controller responds.
+//!
+//! Updates are appended to the file `routes`, which is rewritten when it has doubled. A record with a wrong checksum ends the file, so a
+//! crash leaves an older table and never a wrong one. Whole tables of older controllers go to the file `table` instead.
 
 use std::fs::{OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -6,27 +9,37 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use berth_proto::rpc::Portable as _;
-use berth_proto::traffic::v1::Table;
+use berth_proto::traffic::v1::{CacheRecord, Table};
 use prost::Message as _;
+use ring::digest::{SHA256, digest};
 
-/// Where it is kept.
+/// The files in the data directory.
 #[derive(Debug)]
-pub(crate) struct Kept(PathBuf);
+pub(crate) struct Kept {
+    folder: PathBuf,
+    /// How many more bytes may be appended before the file is rewritten.
+    room: usize,
+}
 
 /// The file with the id of the proxy that was here last.
 const LAST: &str = "id";
+const WHOLE: &str = "table";
+const UPDATES: &str = "routes";
+
+/// A small file may grow by this much.
+const MIN_ROOM: usize = 1 << 20;
 
 // === impl Kept ===
 
 impl Kept {
     pub(crate) fn new(folder: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
-        Ok(Self(folder.join("table")))
+        Ok(Self { folder: folder.to_owned(), room: 0 })
     }
 
     /// Notes who is here now, and gives who was before.
     pub(crate) fn succeed(&self, id: &str) -> String {
-        let path = self.0.with_file_name(LAST);
+        let path = self.folder.join(LAST);
         let before = std::fs::read_to_string(&path).unwrap_or_default();
         if let Err(error) = std::fs::write(&path, id) {
             tracing::warn!(%error, path = %path.display(), "cannot save the proxy ID");
@@ -34,48 +47,59 @@ impl Kept {
         before
     }
 
-    /// What was kept last. One that cannot be read is as good as none: a controller has the true one.
-    pub(crate) fn load(&self) -> Option<Table> {
-        let bytes = std::fs::read(&self.0).ok()?;
-        Table::read(&bytes)
-            .inspect_err(|error| tracing::warn!(%error, path = %self.0.display(), "cannot read the cached configuration"))
-            .ok()
+    /// A whole table, or a series of updates. What cannot be read is left out: a controller has the true table.
+    pub(super) fn load(&self) -> Vec<Table> {
+        // If both files exist, an older version has run here since.
+        let path = self.folder.join(WHOLE);
+        if let Ok(bytes) = std::fs::read(&path) {
+            let warn = |error: &_| tracing::warn!(%error, path = %path.display(), "cannot read the cached configuration");
+            return Table::read(&bytes).inspect_err(warn).into_iter().collect();
+        }
+        let bytes = std::fs::read(self.folder.join(UPDATES)).unwrap_or_default();
+        let mut rest = bytes.as_slice();
+        let next = || {
+            let record = CacheRecord::decode_length_delimited(&mut rest).ok()?;
+            let is_intact = digest(&SHA256, &record.table).as_ref() == record.checksum;
+            is_intact.then(|| Table::read(&record.table).ok())?
+        };
+        std::iter::from_fn(next).collect()
     }
 
-    /// Adds the previous targets to the groups that are being handed over after a restore.
-    pub(crate) fn carry_over(&self, mut table: Table) -> Table {
-        if table.handovers.is_empty() {
-            return table;
-        }
-        let previous = self.load().unwrap_or_default().target_groups;
-        for group in &mut table.target_groups {
-            let Some(handover) = table.handovers.get(&group.arn) else { continue };
-            let same = previous.iter().find(|old| old.arn == group.arn && old.is_secure == group.is_secure);
-            let Some(old) = same.filter(|old| !old.targets.is_empty()) else { continue };
-            group
-                .targets
-                .retain(|target| !handover.restored.contains(target) && !old.targets.contains(target));
-            group
-                .targets
-                .extend(old.targets.iter().filter(|target| !handover.stopping.contains(target)).cloned());
-            group.zones.extend(old.zones.clone());
-            group.hosts.extend(old.hosts.clone());
-        }
-        table
+    /// Appends an update. Returns false if the caller has to [`Self::store`] everything instead.
+    pub(super) fn append(&mut self, update: &Table) -> bool {
+        let Some(room) = self.room.checked_sub(update.encoded_len() + 1) else { return false };
+        self.room = room;
+        let file = OpenOptions::new().append(true).open(self.folder.join(UPDATES));
+        file.and_then(|mut file| file.write_all(&record(update))).is_ok()
     }
 
-    /// Written beside and renamed. What cannot be written is served all the same.
-    pub(crate) fn store(&self, table: &Table) {
-        let beside = self.0.with_extension("tmp");
+    /// Replaces the cache by a whole table, or by one update with all entries. What cannot be written is served all the same.
+    pub(super) fn store(&mut self, table: &Table) {
+        let is_update = table.update.is_some();
+        let (name, other, bytes) =
+            if is_update { (UPDATES, WHOLE, record(table)) } else { (WHOLE, UPDATES, table.written()) };
+        let (path, beside) = (self.folder.join(name), self.folder.join("table.tmp"));
         let write = || {
             let mut options = OpenOptions::new();
             // The keys of certificates are in it.
             let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
             file.set_permissions(Permissions::from_mode(0o600))?;
-            file.write_all(&table.encode_to_vec())
+            file.write_all(&bytes)?;
+            std::fs::rename(&beside, &path)?;
+            match std::fs::remove_file(self.folder.join(other)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => Ok(()),
+            }
         };
-        if let Err(error) = write().and_then(|()| std::fs::rename(&beside, &self.0)) {
-            tracing::warn!(%error, path = %self.0.display(), "cannot cache the configuration");
-        }
+        let written = write().inspect_err(
+            |error| tracing::warn!(%error, path = %path.display(), "cannot cache the configuration"),
+        );
+        self.room = if is_update && written.is_ok() { bytes.len().max(MIN_ROOM) } else { 0 };
     }
+}
+
+fn record(update: &Table) -> Vec<u8> {
+    let table = update.written();
+    CacheRecord { checksum: digest(&SHA256, &table).as_ref().to_vec(), table }
+        .encode_length_delimited_to_vec()
 }

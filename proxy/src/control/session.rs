@@ -1,4 +1,6 @@
-//! The session with a controller: whichever answers. Tables come down, and how targets are goes up.
+//! The session with a controller: whichever responds. Changes of the table come down, and changes of targets and counters go up.
+//!
+//! Until a controller has sent an update, it may be an older one that expects whole reports.
 
 use std::time::Duration;
 
@@ -6,18 +8,22 @@ use berth_process::backoff::Backoff;
 use berth_process::entropy::Entropy;
 use berth_process::net::Connector;
 use berth_process::ops::Readiness;
+use berth_process::shutdown::Shutdown;
 use berth_process::telemetry::chain;
 use berth_process::token::Signer;
 use berth_proto::traffic::v1::proxies_client::ProxiesClient;
 use berth_proto::traffic::v1::{Report, Table};
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
-use tracing::info;
+use tracing::{info, warn};
 
-use crate::control::cache::Kept;
+pub(crate) use crate::control::replica::Observer;
+use crate::control::replica::Replica;
+use crate::control::reporter::Reporter;
+use crate::health::fallback;
 use crate::limits::{REPORT, TABLE_LEVEL};
 use crate::millis;
 use crate::traffic::Traffic;
@@ -43,20 +49,88 @@ pub(crate) struct Session {
     pub(crate) host_name: String,
     pub(crate) entropy: Entropy,
     pub(crate) traffic: Traffic,
-    pub(crate) kept: Kept,
+    pub(crate) replica: Replica,
     pub(crate) readiness: Readiness,
+}
+
+/// The state of one connection.
+#[derive(Default)]
+struct Exchange {
+    reporter: Reporter,
+    has_table: bool,
+    /// Whether the controller sends updates, and so understands deltas.
+    has_updates: bool,
+    /// The parts of an update that have arrived.
+    partial: Option<Table>,
+    /// Of the last update that was applied without an error.
+    revision: u64,
+}
+
+/// Why a report is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    /// It is sent only if a target has changed.
+    News,
+    Applied,
+    /// It includes the counters.
+    Tick,
+    Beat,
 }
 
 // === impl Session ===
 
 impl Session {
+    /// The session of a proxy that opens no other sockets, has no cache, and keeps only the groups that it checks.
+    #[allow(dead_code, reason = "for simulated proxies")]
+    pub(crate) fn simulated(
+        controllers: Vec<String>,
+        connector: Connector,
+        signer: Signer,
+        host_name: String,
+        shutdown: &Shutdown,
+        observer: Observer,
+    ) -> Self {
+        let (entropy, mut replica) = (Entropy::system(), Replica::default());
+        (replica.observer, replica.is_sparse) = (Some(observer), true);
+        Self {
+            controllers,
+            connector,
+            signer,
+            proxy_id: format!("{:032x}", entropy.u128()),
+            predecessor: String::new(),
+            host_name,
+            entropy,
+            traffic: Traffic::simulated(shutdown.child()),
+            replica,
+            readiness: Readiness::new(),
+        }
+    }
+
+    /// Makes a simulated proxy keep its whole table, as a real one does.
+    #[allow(dead_code, reason = "for simulated proxies")]
+    pub(crate) fn keeping_everything(mut self) -> Self {
+        self.replica.is_sparse = false;
+        self
+    }
+
     /// Keeps a session open until the end, with one controller after the other.
-    pub(crate) async fn run(self, token: CancellationToken) {
+    pub(crate) async fn run(mut self, token: CancellationToken) {
+        let traffic = self.traffic.clone();
+        tokio::select! {
+            // Cancel-safe: the other one never ends.
+            () = Box::pin(self.connect(token)) => {}
+            // Cancel-safe: the proxy is shutting down.
+            () = fallback::watch(&traffic) => {}
+        }
+    }
+
+    async fn connect(&mut self, token: CancellationToken) {
         let mut backoff =
             Backoff::new(Duration::from_millis(100), Duration::from_secs(5), self.entropy.clone());
         let begin = usize::try_from(self.entropy.below(1 << 16)).unwrap_or(0);
-        for controller in self.controllers.iter().cycle().skip(begin) {
-            let (ended, had_table) = self.hold(controller, &token).await;
+        for controller in self.controllers.clone().iter().cycle().skip(begin) {
+            let mut exchange = Exchange::default();
+            let ended = self.hold(controller, &mut exchange, &token).await;
             self.traffic.set_told(false);
             if token.is_cancelled() {
                 return;
@@ -65,98 +139,164 @@ impl Session {
             if ended.code() == tonic::Code::Unauthenticated {
                 self.signer.request_refresh(controller);
             }
-            if had_table {
+            if exchange.has_table {
                 backoff.reset();
             }
             token.run_until_cancelled(sleep(backoff.next_delay())).await;
         }
     }
 
-    /// One session until its end, and whether a table came.
-    async fn hold(&self, controller: &str, token: &CancellationToken) -> (Status, bool) {
+    /// One session until its end.
+    async fn hold(&mut self, controller: &str, exchange: &mut Exchange, token: &CancellationToken) -> Status {
+        // Updates come in parts, but one entry or the whole table of an older controller can have any size.
         let mut client =
-            ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone());
+            ProxiesClient::with_interceptor(self.connector.channel(controller), self.signer.clone())
+                .max_decoding_message_size(usize::MAX);
         let (sender, reports) = mpsc::channel(OUTBOUND);
-        if sender.try_send(self.report()).is_err() {
-            return (Status::internal("cannot queue the first report"), false);
+        let mut first = Report { digests: self.replica.digests(), ..self.report(exchange, Occasion::Tick) };
+        first.target_groups.retain(|group| group.requests > 0);
+        if sender.try_send(first).is_err() {
+            return Status::internal("cannot queue the first report");
         }
         let begun = token.run_until_cancelled(client.session(ReceiverStream::new(reports))).await;
         let mut tables = match begun {
             Some(Ok(answer)) => answer.into_inner(),
-            Some(Err(status)) => return (status, false),
-            None => return (Status::cancelled("the proxy is shutting down"), false),
+            Some(Err(status)) => return status,
+            None => return Status::cancelled("the proxy is shutting down"),
         };
         let mut ticks = interval(REPORT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut had_table, mut beat, mut is_beat) = (false, None, false);
+        ticks.reset();
+        let (traffic, mut reported) = (self.traffic.clone(), Instant::now());
         loop {
-            tokio::select! {
+            let beat =
+                Some(millis(self.replica.beat_ms())).filter(|every| exchange.has_table && !every.is_zero());
+            // A burst of changes must not fill the queue. What is held back goes with a later report.
+            let has_room = sender.capacity() > OUTBOUND / 2;
+            let occasion = tokio::select! {
                 // Cancel-safe: a message that was not returned stays in the stream.
                 table = tables.message() => match table {
                     Ok(Some(table)) => {
-                        if !had_table {
-                            self.signer.request_refresh(controller);
-                            info!(controller, "a controller says what to serve");
+                        if !self.receive(table, exchange, controller) || !has_room {
+                            continue;
                         }
-                        let table = self.kept.carry_over(table);
-                        had_table = true;
-                        self.traffic.set_told(true);
-                        self.traffic.serve(&table);
-                        beat = Some(millis(table.beat_ms)).filter(|every| !every.is_zero());
-                        self.kept.store(&table);
-                        self.readiness.set_ready(true, "serving");
-                        continue;
+                        Occasion::Applied
                     }
-                    Ok(None) => return (Status::unavailable("the controller ended the session"), had_table),
-                    Err(status) => return (status, had_table),
+                    Ok(None) => return Status::unavailable("the controller ended the session"),
+                    Err(status) => return status,
                 },
-                // Cancel-safe: what was told once is told again until somebody hears it.
-                () = self.traffic.news() => {}
+                // Cancel-safe: the changed groups stay listed until a report takes them.
+                () = traffic.news().wait(), if has_room => Occasion::News,
                 // Cancel-safe: a tick that was missed comes again.
-                _ = ticks.tick() => {}
-                // Cancel-safe: what follows says that as well.
-                () = sleep(beat.unwrap_or(REPORT)), if beat.is_some() => is_beat = true,
+                _ = ticks.tick() => Occasion::Tick,
+                // Cancel-safe: any report says that as well.
+                () = sleep_until(reported + beat.unwrap_or(REPORT)), if beat.is_some() => Occasion::Beat,
                 // Cancel-safe: it stays cancelled.
                 () = token.cancelled() => {
-                    self.part(&sender, &mut tables).await;
-                    return (Status::cancelled("the proxy is shutting down"), had_table);
+                    self.part(exchange, &sender, &mut tables).await;
+                    return Status::cancelled("the proxy is shutting down");
                 }
-            }
-            let report = if std::mem::take(&mut is_beat) {
-                Report { is_beat: true, ..Report::default() }
-            } else {
-                self.report()
             };
-            if sender.try_send(report).is_err() {
-                return (Status::unavailable("the controller is not reading reports"), had_table);
+            let report = self.report(exchange, occasion);
+            if occasion == Occasion::News && report.is_delta && report.targets.is_empty() {
+                continue;
             }
+            if sender.try_send(report).is_err() {
+                return Status::unavailable("the controller is not reading reports");
+            }
+            reported = Instant::now();
         }
     }
 
-    fn report(&self) -> Report {
+    /// Returns whether the message completed a table or an update.
+    fn receive(&mut self, table: Table, exchange: &mut Exchange, controller: &str) -> bool {
+        let Some(table) = assemble(&mut exchange.partial, table) else { return false };
+        if !std::mem::replace(&mut exchange.has_table, true) {
+            self.signer.request_refresh(controller);
+            info!(controller, "a controller says what to serve");
+        }
+        let revision = table.update.as_ref().map(|update| update.revision);
+        let had_error = self.replica.error().is_some();
+        self.traffic.set_told(true);
+        self.replica.apply(table, &self.traffic);
+        exchange.has_updates = revision.is_some();
+        match self.replica.error() {
+            None => {
+                exchange.revision = revision.unwrap_or_default();
+                self.readiness.set_ready(true, "serving");
+            }
+            Some(error) if !had_error => {
+                warn!(
+                    controller,
+                    error, "cannot apply a routing table update; serving the rest of the table"
+                );
+                self.readiness.set_ready(false, "the routing table is incomplete");
+            }
+            Some(_) => {}
+        }
+        true
+    }
+
+    fn report(&self, exchange: &mut Exchange, occasion: Occasion) -> Report {
+        if occasion == Occasion::Beat {
+            return Report { is_beat: true, ..Report::default() };
+        }
+        let mut report = if exchange.has_updates {
+            exchange.reporter.delta(&self.traffic)
+        } else {
+            Report {
+                proxy_id: self.proxy_id.clone(),
+                host_name: self.host_name.clone(),
+                level: TABLE_LEVEL,
+                predecessor: self.predecessor.clone(),
+                can_hold: address::is_allowed(),
+                ..exchange.reporter.whole(&self.traffic)
+            }
+        };
+        let routes = self.traffic.routes();
+        if occasion == Occasion::Tick {
+            report.stale_key_sets = routes.take_stale_key_sets();
+            if report.is_delta {
+                exchange.reporter.add_counters(&self.traffic, &mut report);
+            }
+        }
         Report {
-            proxy_id: self.proxy_id.clone(),
-            host_name: self.host_name.clone(),
-            targets: self.traffic.report(),
-            target_groups: self.traffic.report_groups(),
-            load_balancers: self.traffic.report_balancers(),
-            level: TABLE_LEVEL,
-            predecessor: self.predecessor.clone(),
-            can_hold: address::is_allowed(),
-            proofs: self.traffic.routes().proofs.keys().cloned().collect(),
-            stale_key_sets: self.traffic.routes().take_stale_key_sets(),
-            ..Report::default()
+            revision: exchange.revision,
+            error: self.replica.error().unwrap_or_default().to_owned(),
+            proofs: routes.proofs.keys().cloned().collect(),
+            ..report
         }
     }
 
     /// Tells the controller when clients will be served again, where they wait for it.
-    async fn part(&self, sender: &mpsc::Sender<Report>, tables: &mut Streaming<Table>) {
+    async fn part(
+        &self,
+        exchange: &mut Exchange,
+        sender: &mpsc::Sender<Report>,
+        tables: &mut Streaming<Table>,
+    ) {
         if self.traffic.sockets().are_kept() {
             let back_within_ms = u32::try_from(BACK.as_millis()).unwrap_or(u32::MAX);
-            if sender.try_send(Report { back_within_ms, ..self.report() }).is_ok() {
+            if sender.try_send(Report { back_within_ms, ..self.report(exchange, Occasion::Tick) }).is_ok() {
                 // It is sent while the next table is waited for.
                 let _ = timeout(PARTING, tables.message()).await;
             }
         }
     }
+}
+
+/// Collects the parts of an update. Returns a whole table or a complete update.
+fn assemble(partial: &mut Option<Table>, mut next: Table) -> Option<Table> {
+    let has_more = next.update.as_ref().is_some_and(|update| update.has_more);
+    if let Some(mut first) = partial.take()
+        && let Some(update) = next.update.take()
+    {
+        first.update.get_or_insert_default().entries.extend(update.entries);
+        next = first;
+    }
+    if has_more {
+        *partial = Some(next);
+        return None;
+    }
+    Some(next)
 }

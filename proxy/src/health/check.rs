@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1::{HealthCheck, Protocol, TargetHealth};
@@ -32,20 +32,38 @@ const NO_MESSAGE: &[u8] = &[0; 5];
 /// Bytes of an answer that are read on the way to its trailers.
 const ANSWER_BYTES: usize = 64 << 10;
 
-/// Checks a target until it is dropped.
-pub(crate) async fn watch(target: Arc<Target>) {
-    schedule(&target, || ask(&target)).await;
+/// How the checks of a target begin.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Start {
+    /// A random part of the interval. It spreads the checks of targets that begin together.
+    pub(crate) phase: Duration,
+    /// Whether other proxies have found it healthy, so that there is no hurry.
+    pub(crate) is_established: bool,
+}
+
+/// Checks a target until it is dropped. A simulated proxy opens no connection, and every check passes.
+pub(crate) async fn watch(target: &Target, start: Start, is_simulated: bool) {
+    schedule(target, start, || async move { if is_simulated { Ok(()) } else { ask(target).await } }).await;
 }
 
 /// A new target is checked more often than its group says, and its first success makes it healthy. These extra checks never count against it:
 /// it has the unhealthy threshold times the interval to start. From then on the group's interval and thresholds apply.
-async fn schedule<F: Future<Output = Result<(), String>>>(target: &Target, probe: impl Fn() -> F) {
+async fn schedule<F: Future<Output = Result<(), String>>>(
+    target: &Target,
+    start: Start,
+    probe: impl Fn() -> F,
+) {
     let (check, registered) = (&target.check, Instant::now());
     let interval = millis(check.interval_ms);
     let start_period = interval.saturating_mul(check.unhealthy_threshold);
     let (mut good, mut bad, mut is_starting) = (0_u32, 0_u32, true);
+    let mut phase = start.phase;
+    if start.is_established {
+        sleep(std::mem::take(&mut phase)).await;
+    }
     loop {
-        let may_fail = is_starting && registered.elapsed() < start_period;
+        let is_new = is_starting && !start.is_established;
+        let may_fail = is_new && registered.elapsed() < start_period;
         let asked = timeout(millis(check.timeout_ms), probe()).await;
         let seen = asked.unwrap_or_else(|_| Err("Request timed out".to_owned()));
         (good, bad) = if seen.is_ok() { (good.saturating_add(1), 0) } else { (0, bad.saturating_add(1)) };
@@ -55,13 +73,17 @@ async fn schedule<F: Future<Output = Result<(), String>>>(target: &Target, probe
                 target.set_health(TargetHealth::Healthy, String::new());
             }
             Err(detail) if !may_fail && bad >= check.unhealthy_threshold => {
+                is_starting = is_new;
                 target.set_health(TargetHealth::Unhealthy, detail);
             }
             Ok(()) | Err(_) => {}
         }
         // Backs off, so that a target that never starts is not checked every second for ever.
         let eager = EAGER_CHECK.max(registered.elapsed() / 20);
-        sleep(if is_starting { interval.min(eager) } else { interval }).await;
+        // The first regular pause is shortened by up to half, which sets the phase.
+        let mut regular = || interval.saturating_sub(std::mem::take(&mut phase) / 2);
+        let pause = if is_starting && is_new { interval.min(eager) } else { regular() };
+        sleep(pause).await;
     }
 }
 
@@ -160,7 +182,7 @@ async fn grpc_status(answer: Response<Incoming>) -> Result<u32, String> {
 mod tests {
     use std::future::ready;
     use std::ops::Range;
-    use std::time::Duration;
+    use std::sync::Arc;
 
     use TargetHealth::{Healthy, Initial, Unhealthy};
 
@@ -182,7 +204,7 @@ mod tests {
         let began = Instant::now();
         let probe =
             || ready(if up.contains(&began.elapsed().as_secs()) { Ok(()) } else { Err(String::new()) });
-        timeout(Duration::from_secs(seconds), schedule(&target, probe)).await.unwrap_err();
+        timeout(Duration::from_secs(seconds), schedule(&target, Start::default(), probe)).await.unwrap_err();
         target.report().health()
     }
 

@@ -44,10 +44,10 @@ pub(crate) struct Conflicts {
 // === impl Assignment ===
 
 impl Assignment {
-    pub(crate) fn of(table: &Table) -> Self {
+    pub(crate) fn of<'a>(table: &Table, listeners: impl Iterator<Item = &'a Listener>) -> Self {
         let is_virtual =
             |it: &&Listener| !(it.load_balancer.is_empty() || it.is_host_address || it.is_of_names);
-        let served = table.listeners.iter().filter(is_virtual).filter_map(|it| it.address.parse().ok());
+        let served = listeners.filter(is_virtual).filter_map(|it| it.address.parse().ok());
         Self {
             addresses: table.addresses.iter().filter_map(|text| text.parse().ok()).collect(),
             revision: table.addresses_revision,
@@ -112,7 +112,7 @@ mod tests {
             Listener { is_host_address: true, ..at("10.0.0.8") },
             Listener { is_of_names: true, ..at("10.0.0.9") },
         ];
-        assert_eq!(Assignment::of(&Table { listeners, ..Table::default() }).served, [ADDRESS].into());
+        assert_eq!(Assignment::of(&Table::default(), listeners.iter()).served, [ADDRESS].into());
     }
 
     #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
 use berth_proto::elb::v2::load_balancers_client::LoadBalancersClient;
+use berth_proto::elb::v2::rules_client::RulesClient;
 use berth_proto::elb::v2::target_groups_client::TargetGroupsClient;
 use berth_proto::events::v1::event_bridge_client::EventBridgeClient;
 use berth_proto::logs::v1::logs_client::LogsClient;
@@ -69,6 +70,8 @@ pub struct Api {
     pub load_balancers: LoadBalancersClient<Signed>,
     /// Their ports.
     pub listeners: ListenersClient<Signed>,
+    /// The rules of listeners.
+    pub rules: RulesClient<Signed>,
     /// What they forward to.
     pub target_groups: TargetGroupsClient<Signed>,
     /// Tasks.
@@ -118,6 +121,7 @@ impl Api {
             capacity_providers: CapacityProvidersClient::with_interceptor(channel.clone(), signer.clone()),
             capacity: CapacityClient::with_interceptor(channel.clone(), signer.clone()),
             load_balancers: LoadBalancersClient::with_interceptor(channel.clone(), signer.clone()),
+            rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
             tasks: TasksClient::with_interceptor(channel.clone(), signer.clone()),

@@ -205,7 +205,7 @@ impl Issuing {
         .await?;
         let region = self.feed.view().in_region(at.0.as_ref()).scope().region.clone();
         let knowing = async {
-            while !self.is_known(&region, token) {
+            while !self.issuer.heard.has_proof(&region, token) {
                 sleep(SPREAD_LOOK).await;
             }
         };
@@ -213,13 +213,6 @@ impl Issuing {
             tracing::info!(certificate = at.1, "not all proxies have received the ACME challenge");
         }
         Ok(())
-    }
-
-    /// Whether all proxies of a region answer a token, and there are any.
-    fn is_known(&self, region: &str, token: &str) -> bool {
-        let reports = self.issuer.heard.reports();
-        let mut here = reports.iter().filter(|report| report.region == region).peekable();
-        here.peek().is_some() && here.all(|report| report.proofs.iter().any(|known| known == token))
     }
 
     fn find(&self, (region, id): &At) -> Option<Certificate> {

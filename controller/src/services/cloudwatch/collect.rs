@@ -55,7 +55,7 @@ pub async fn observe(store: MetricStore, consensus: Consensus, samples: Samples,
         }
         let now = minute(Timestamp::from_unix_ms(clock.unix_ms()));
         let view = consensus.view();
-        let reports = heard.reports();
+        let reports = heard.totals(now != seen.current.number);
         // A look at tens of thousands of tasks takes too long for the threads that run consensus.
         let samples = samples.clone();
         let looking = tokio::task::spawn_blocking(move || {

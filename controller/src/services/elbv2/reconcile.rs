@@ -25,9 +25,7 @@ pub(super) fn start_addresses(context: &Context, shutdown: &Shutdown) -> Box<dyn
 }
 
 fn plan_traffic(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    (context.sight)(view)
-        .map(|proxies| elbv2::plan::target_health::plan(view, &proxies, now))
-        .unwrap_or_default()
+    (context.sight)(view, now)
 }
 
 fn plan_addresses(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {

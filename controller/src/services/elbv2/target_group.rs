@@ -95,7 +95,7 @@ impl TargetGroups for Handlers {
         &self,
         request: Request<pb::DescribeTargetHealthRequest>,
     ) -> Answer<pb::DescribeTargetHealthResponse> {
-        let reports = self.shared().parts.proxies.reports();
+        let reports = self.shared().parts.proxies.reports(request.get_ref().target_group_arn()).await;
         let answer = self.read(request, |request, view| {
             let descriptions = target::health(request, view, &reports)?;
             Ok(pb::DescribeTargetHealthResponse { descriptions })

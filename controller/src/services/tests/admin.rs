@@ -175,8 +175,9 @@ fn typed(input: Input) -> pb::ConduitRequest {
     pb::ConduitRequest { message: Some(Message::Input(input)) }
 }
 
+#[async_trait]
 impl ProxySource for Output {
-    fn reports(&self) -> Vec<berth_proto::traffic::v1::Report> {
+    async fn reports(&self, _: &str) -> Vec<berth_proto::traffic::v1::Report> {
         Vec::new()
     }
 }

@@ -1,7 +1,10 @@
-//! How tasks stand with the load balancers of their services, from what proxies say.
+//! Turns the reports of proxies into verdicts on targets, and those into the health of tasks.
 //!
-//! A new task counts once every proxy finds it healthy. One that is to stop does so once no proxy has a request there, and nobody can remember that its
-//! name led there: until then its agent is not told.
+//! A new task counts once its checkers find it healthy. A task that is to stop is released once every live proxy has dropped it and has no
+//! request there, and its DNS records have expired. Until then its agent is not told.
+//!
+//! A round looks only at the groups and services that have changed. What the planner remembers is a cache: a new one comes to the same
+//! decisions.
 
 use core::net::SocketAddrV4;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,14 +13,19 @@ use std::time::Duration;
 use berth_proto::traffic::v1 as wire;
 use wire::TargetHealth;
 
+use super::checkers::Rings;
+use super::votes::{Votes, majority};
 use crate::command::Command;
+use crate::core::id::{Revision, ServiceKey, TaskId};
 use crate::core::limits::TASKS_PER_COMMAND;
 use crate::core::time::Timestamp;
 use crate::ecs::service::Service;
-use crate::ecs::task::{DesiredStatus, Task};
+use crate::ecs::task::Task;
 use crate::elbv2::attribute::DEREGISTRATION_DELAY;
+use crate::elbv2::health::{self, HealthNote, Verdict};
+use crate::elbv2::view::members::Members;
 use crate::elbv2::view::target::{Place, places};
-use crate::elbv2::{LoadBalancer, Standing, StandingNote};
+use crate::elbv2::{self, Standing, StandingNote, TargetGroup};
 use crate::plan::Plan;
 use crate::servicediscovery::view::dns::LONGEST_TTL;
 use crate::state::State;
@@ -26,78 +34,272 @@ use crate::state::State;
 /// agents give others.
 const MEMORY: Duration = LONGEST_TTL.saturating_add(Duration::from_secs(1));
 
-/// What one proxy says of its targets.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen(BTreeMap<Place, TargetHealth>);
+/// Verdicts in one note, and notes in one command. With the longest reasons, a command has about 1 MiB.
+const VERDICTS_PER_NOTE: usize = 200;
+const NOTES_PER_COMMAND: usize = 16;
 
-/// Plans for a region. `proxies` are those that were heard of lately; where there is none, nobody sends requests that could fail.
-pub fn plan(view: &State, proxies: &[Seen], now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
-    let services = view.services().filter(|service| {
-        service.is_balanced() || service.is_registered() || service.is_connected() || service.has_aliases()
-    });
-    let used: BTreeSet<&str> = view.elb().balancers().flat_map(LoadBalancer::groups).collect();
-    let mut notes = Vec::new();
-    for service in services {
-        let tasks = view.tasks_of(&service.key).filter(|task| !task.is_stopped());
-        notes.extend(tasks.filter_map(|task| {
-            let standing = judge(view, (service, task), (proxies, &used), now)?;
-            (task.standing != Some(standing)).then_some(StandingNote { task: task.id, standing })
-        }));
-    }
-    if !notes.is_empty() {
-        plan.notes.push(format!("target health changed for {} tasks", notes.len()));
-    }
-    let notes = notes.chunks(TASKS_PER_COMMAND).map(|notes| Command::NoteStandings(notes.to_vec()));
-    plan.commands.extend(notes);
-    plan
+/// The planner of one region.
+#[derive(Debug, Default)]
+pub struct Planner {
+    /// Its input besides the view.
+    pub votes: Votes,
+    members: Members,
+    rings: Rings,
+    has_verdicts: bool,
+    /// What had a command or a draining task in the last round, and so is looked at again.
+    groups: BTreeSet<String>,
+    services: BTreeSet<ServiceKey>,
+    /// For each draining task, a revision at which it was no longer in the routing table.
+    draining: BTreeMap<TaskId, Revision>,
 }
 
-/// How a task stands; nothing where that cannot be told, or is as it was.
-fn judge(
-    view: &State,
-    (service, task): (&Service, &Task),
-    (proxies, used): (&[Seen], &BTreeSet<&str>),
-    now: Timestamp,
-) -> Option<Standing> {
-    let places = places(view, service, task);
-    if task.desired == DesiredStatus::Stopped {
-        let is_known = proxies.iter().any(|proxy| places.iter().any(|place| proxy.0.contains_key(place)));
-        let since = task.stop.as_ref().map_or(now, |stop| stop.at);
-        let is_over = now.since(since) >= patience(view, &places);
-        let is_remembered = is_found(service, task) && now.since(since) < MEMORY;
-        let is_free = !is_remembered && (!is_known || is_over);
-        return (task.is_held() && is_free).then_some(Standing::Released);
-    }
-    if !task.is_running() {
-        return None;
-    }
-    if places.is_empty() {
-        return is_found(service, task).then_some(Standing::Healthy);
-    }
-    let places = if service.has_aliases() { decisive(view, places, proxies) } else { places };
-    // Where a load balancer was deleted, nobody asks it, or ever will.
-    let asked = || places.iter().filter(|(group, _)| used.contains(group.as_str()));
-    let has = |proxy: &Seen, place: &Place, health| proxy.0.get(place) == Some(&health);
-    if proxies.iter().all(|proxy| asked().all(|place| has(proxy, place, TargetHealth::Healthy))) {
-        return Some(Standing::Healthy);
-    }
-    let is_ill = |proxy: &Seen| asked().any(|place| has(proxy, place, TargetHealth::Unhealthy));
-    proxies.iter().all(is_ill).then_some(Standing::Unhealthy)
+/// What one round knows of the proxies.
+struct Round<'a> {
+    planner: &'a Planner,
+    view: &'a State,
+    /// The oldest table of any live proxy that acknowledges updates.
+    acknowledged: Revision,
+    /// The proxies that get whole tables.
+    whole: Vec<&'a str>,
 }
 
-/// The ports that decide the health of a Compose task. Files often publish ports on which nothing listens, so one healthy port excuses the
-/// other TCP ports. UDP ports have no check.
-fn decisive(view: &State, mut places: Vec<Place>, proxies: &[Seen]) -> Vec<Place> {
-    let protocol =
-        |place: &Place| view.elb().group(&place.0, view.scope()).map_or("", |group| group.spec.protocol());
-    let is_healthy =
-        |place: &Place| proxies.iter().all(|proxy| proxy.0.get(place) == Some(&TargetHealth::Healthy));
-    places.retain(|place| protocol(place) != "UDP");
-    if places.iter().any(is_healthy) {
-        places.retain(|place| !protocol(place).starts_with("TCP"));
+// === impl Planner ===
+
+impl Planner {
+    /// Plans for the region of `view`. `level` is the feature level of the cluster.
+    pub fn plan(&mut self, view: &State, level: u32, now: Timestamp) -> Plan {
+        let (groups, mut services) = self.due(view, level);
+        let mut plan = Plan::default();
+        let mut notes = Vec::new();
+        for arn in groups {
+            services.extend(self.members.services(&arn).cloned());
+            let group = view.elb().group(&arn, view.scope()).filter(|_| self.has_verdicts);
+            if let Some(mut note) = group.and_then(|group| self.note(view, group, &arn)) {
+                while note.verdicts.len() > VERDICTS_PER_NOTE {
+                    let verdicts = note.verdicts.split_off(note.verdicts.len() - VERDICTS_PER_NOTE);
+                    let (group, checkers) = (note.group.clone(), note.checkers.clone());
+                    notes.push(HealthNote { group, id: note.id, checkers, verdicts });
+                }
+                notes.push(note);
+                self.groups.insert(arn);
+            }
+        }
+        if !notes.is_empty() {
+            plan.notes.push(format!("checkers or verdicts changed for {} target groups", self.groups.len()));
+        }
+        let command = |notes: &[HealthNote]| Command::Elb(elbv2::Command::NoteHealth(notes.to_vec()));
+        plan.commands.extend(notes.chunks(NOTES_PER_COMMAND).map(command));
+        let notes = self.standings(view, &services, now);
+        if !notes.is_empty() {
+            plan.notes.push(format!("target health changed for {} tasks", notes.len()));
+        }
+        let command = |notes: &[StandingNote]| Command::NoteStandings(notes.to_vec());
+        plan.commands.extend(notes.chunks(TASKS_PER_COMMAND).map(command));
+        plan
     }
-    places
+
+    /// One report for each target that a proxy checks or drains, sorted by the ARN of the group. An empty `arn` selects all groups.
+    pub fn summary(&self, arn: &str) -> Vec<wire::TargetReport> {
+        let (view, mut all) = (&self.members.view, Vec::new());
+        let groups = self.votes.groups.range(arn.to_owned()..);
+        for (arn, targets) in groups.take_while(|(of, _)| arn.is_empty() || *of == arn) {
+            let stored = view.elb().group(arn, view.scope()).and_then(|group| view.elb().health(&group.name));
+            for (address, ballot) in targets {
+                let results = ballot.values().filter(|(health, _)| *health != TargetHealth::Draining);
+                let verdict = stored.and_then(|stored| stored.verdicts.get(address));
+                let count = results.clone().count();
+                let decision = verdict.map(|verdict| verdict.failure.as_deref().map_or(Ok(()), Err));
+                let (health, detail) = match decision.or_else(|| majority(count, results)) {
+                    _ if count == 0 => (TargetHealth::Draining, ""),
+                    Some(Ok(())) => (TargetHealth::Healthy, ""),
+                    Some(Err(detail)) => (TargetHealth::Unhealthy, detail),
+                    None => (TargetHealth::Initial, ""),
+                };
+                all.push(wire::TargetReport {
+                    target_group: arn.clone(),
+                    address: address.to_string(),
+                    health: health.into(),
+                    detail: detail.to_owned(),
+                });
+            }
+        }
+        all
+    }
+
+    /// Whether a group had a listener or running tasks in the last round.
+    pub fn is_served(&self, group: &str) -> bool {
+        self.members.is_used(group) || self.members.services(group).next().is_some()
+    }
+
+    /// The groups and services that this round has to look at.
+    fn due(&mut self, view: &State, level: u32) -> (BTreeSet<String>, BTreeSet<ServiceKey>) {
+        let mut touched = self.members.update(view);
+        touched.groups.append(&mut self.groups);
+        touched.groups.append(&mut self.votes.changed);
+        touched.services.append(&mut self.services);
+        let mut has_all = std::mem::take(&mut self.votes.has_new_roster);
+        if has_all || touched.has_instances {
+            let proxies = self.votes.proxies.iter().filter_map(|(id, proxy)| Some((id, proxy.as_ref()?)));
+            let rings =
+                Rings::new(proxies.filter(|(_, proxy)| !proxy.has_error).map(|(id, proxy)| {
+                    (&**id, proxy.host.as_str(), self.members.hosts.zone(view, &proxy.host))
+                }));
+            has_all |= rings != self.rings;
+            self.rings = rings;
+        }
+        let has_verdicts = level >= health::LEVEL;
+        if has_all || has_verdicts != self.has_verdicts {
+            touched.groups.extend(view.elb().groups().map(|group| group.arn(view.scope())));
+        }
+        self.has_verdicts = has_verdicts;
+        (touched.groups, touched.services)
+    }
+
+    /// What has to change in the stored health of a group.
+    fn note(&self, view: &State, group: &TargetGroup, arn: &str) -> Option<HealthNote> {
+        let stored = view.elb().health(&group.name);
+        let mut checkers = self.rings.checkers(arn);
+        if checkers.is_empty() {
+            checkers.clone_from(&stored?.checkers);
+        }
+        let targets =
+            if self.members.is_used(arn) { self.members.targets(group, arn) } else { BTreeMap::new() };
+        let mut verdicts = Vec::new();
+        for (address, task) in &targets {
+            let known = stored.and_then(|stored| stored.verdict(*address, *task));
+            let decided = self.decide(&checkers, arn, *address);
+            match decided.filter(|decided| known.is_none_or(|known| known.is_healthy() != decided.is_ok())) {
+                Some(decided) => {
+                    let failure =
+                        decided.err().map(|detail| detail[..detail.floor_char_boundary(200)].to_owned());
+                    verdicts.push((*address, Some(Verdict { task: *task, failure })));
+                }
+                None if known.is_none() && stored.is_some_and(|it| it.verdicts.contains_key(address)) => {
+                    verdicts.push((*address, None));
+                }
+                None => {}
+            }
+        }
+        let gone = stored.iter().flat_map(|it| it.verdicts.keys()).filter(|at| !targets.contains_key(*at));
+        verdicts.extend(gone.map(|address| (*address, None)));
+        let is_new = !verdicts.is_empty() || stored.is_none_or(|stored| stored.checkers != checkers);
+        is_new.then(|| HealthNote { group: group.name.clone(), id: group.id, checkers, verdicts })
+    }
+
+    fn decide(&self, checkers: &[String], arn: &str, address: SocketAddrV4) -> Option<Result<(), &str>> {
+        let ballot = self.votes.ballot(arn, address)?;
+        let results: Vec<_> = checkers.iter().filter_map(|id| ballot.get(id.as_str())).collect();
+        majority(checkers.len(), results.into_iter())
+    }
+
+    fn standings(&mut self, view: &State, keys: &BTreeSet<ServiceKey>, now: Timestamp) -> Vec<StandingNote> {
+        let (mut notes, mut again, mut draining) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let round = Round::new(self, view);
+        let services = keys.iter().filter_map(|key| view.service(key)).filter(|service| {
+            service.is_balanced()
+                || service.is_registered()
+                || service.is_connected()
+                || service.has_aliases()
+        });
+        for service in services {
+            for task in view.tasks_of(&service.key) {
+                let standing = if task.is_held() {
+                    let since = self.draining.get(&task.id).copied().unwrap_or_else(|| view.revision());
+                    draining.insert(task.id, since);
+                    round.is_released(service, task, since, now).then_some(Standing::Released)
+                } else {
+                    round.health(service, task).filter(|standing| task.standing != Some(*standing))
+                };
+                if standing.is_some() || task.is_held() {
+                    again.insert(service.key.clone());
+                }
+                notes.extend(standing.map(|standing| StandingNote { task: task.id, standing }));
+            }
+        }
+        (self.services, self.draining) = (again, draining);
+        notes
+    }
+}
+
+// === impl Round ===
+
+impl<'a> Round<'a> {
+    fn new(planner: &'a Planner, view: &'a State) -> Self {
+        let mut round = Self { planner, view, acknowledged: Revision::MAX, whole: Vec::new() };
+        for (id, proxy) in &planner.votes.proxies {
+            match proxy {
+                Some(proxy) if proxy.has_whole_tables => round.whole.push(id),
+                _ => round.acknowledged = round.acknowledged.min(proxy.as_ref().map_or(0, |it| it.revision)),
+            }
+        }
+        round
+    }
+
+    /// `since` is a revision at which the task was no longer in the routing table.
+    fn is_released(&self, service: &Service, task: &Task, since: Revision, now: Timestamp) -> bool {
+        let places = places(self.view, service, task);
+        let is_reported =
+            places.iter().any(|(arn, address)| self.planner.votes.ballot(arn, *address).is_some());
+        let is_drained = self.acknowledged >= since && !is_reported;
+        let waited = now.since(task.stop.as_ref().map_or(now, |stop| stop.at));
+        let is_remembered = is_found(service, task) && waited < MEMORY;
+        !is_remembered && (is_drained || waited >= patience(self.view, &places))
+    }
+
+    /// The health of a running task. `None` while it is undecided.
+    fn health(&self, service: &Service, task: &Task) -> Option<Standing> {
+        if !task.is_running() {
+            return None;
+        }
+        let mut places = places(self.view, service, task);
+        if places.is_empty() {
+            return is_found(service, task).then_some(Standing::Healthy);
+        }
+        // Without proxies, nobody sends requests that could fail.
+        if self.planner.votes.is_empty() {
+            return Some(Standing::Healthy);
+        }
+        if service.has_aliases() {
+            self.keep_decisive(&mut places, task);
+        }
+        // Nobody checks the groups of Service Connect, or those of a deleted load balancer.
+        places.retain(|(arn, _)| self.planner.members.is_used(arn));
+        let results: Vec<Option<bool>> = places.iter().map(|place| self.is_healthy(place, task)).collect();
+        if results.contains(&Some(false)) {
+            return Some(Standing::Unhealthy);
+        }
+        (!results.contains(&None)).then_some(Standing::Healthy)
+    }
+
+    /// Only a stored verdict counts, so that it is in every table before the removal of the task that this one replaces.
+    fn is_healthy(&self, (arn, address): &Place, task: &Task) -> Option<bool> {
+        let (planner, view) = (self.planner, self.view);
+        let is_healthy = if planner.has_verdicts {
+            let stored = view.elb().health(&view.elb().group(arn, view.scope())?.name)?;
+            stored.verdict(*address, Some(task.id))?.is_healthy()
+        } else {
+            planner.decide(&planner.rings.checkers(arn), arn, *address)?.is_ok()
+        };
+        // Proxies that follow no verdicts use the target only after their own check.
+        let has_checked = |id: &&str| {
+            let result = planner.votes.ballot(arn, *address).and_then(|ballot| ballot.get(*id));
+            result.is_some_and(|(health, _)| *health != TargetHealth::Initial)
+        };
+        (!is_healthy || self.whole.iter().all(has_checked)).then_some(is_healthy)
+    }
+
+    /// Keeps the ports that decide the health of a Compose task. Files often publish ports on which nothing listens, so one healthy port
+    /// excuses the other TCP ports. UDP ports have no check.
+    fn keep_decisive(&self, places: &mut Vec<Place>, task: &Task) {
+        let view = self.view;
+        let protocol = |place: &Place| {
+            view.elb().group(&place.0, view.scope()).map_or("", |group| group.spec.protocol())
+        };
+        places.retain(|place| protocol(place) != "UDP");
+        if places.iter().any(|place| self.is_healthy(place, task) == Some(true)) {
+            places.retain(|place| !protocol(place).starts_with("TCP"));
+        }
+    }
 }
 
 fn is_found(service: &Service, task: &Task) -> bool {
@@ -111,16 +313,5 @@ fn patience(view: &State, places: &[Place]) -> Duration {
     Duration::from_secs(delays.max().unwrap_or(0).into())
 }
 
-// === impl Seen ===
-
-impl From<&wire::Report> for Seen {
-    fn from(report: &wire::Report) -> Self {
-        let mut seen = BTreeMap::new();
-        for target in &report.targets {
-            let Ok(address) = target.address.parse::<SocketAddrV4>() else { continue };
-            // One that was replaced and is still draining comes after the one that is there.
-            seen.entry((target.target_group.clone(), address)).or_insert_with(|| target.health());
-        }
-        Self(seen)
-    }
-}
+#[cfg(test)]
+mod tests;

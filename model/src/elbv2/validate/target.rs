@@ -11,6 +11,7 @@ use super::tag::put_group;
 use super::{target_group, too_many};
 use crate::core::error::{ApiError, Exception};
 use crate::ecs::task::{DesiredStatus, Task};
+use crate::elbv2::health::Verdict;
 use crate::elbv2::limits::TARGETS_PER_GROUP;
 use crate::elbv2::view::target::{places, registered};
 use crate::elbv2::{Standing, Target, TargetGroup};
@@ -188,7 +189,14 @@ pub(super) fn health_in(
     let describe = |one: &Known<'_>| {
         let address = one.address.map(|address| address.to_string()).unwrap_or_default();
         let seen = seen.get(address.as_str()).map(Vec::as_slice).unwrap_or_default();
-        let health = if is_used { judge(one, seen) } else { Health::UNUSED };
+        let stored = view.elb().health(&group.name).zip(one.address);
+        let verdict = stored.and_then(|(health, at)| health.verdict(at, one.task.map(|task| task.id)));
+        let health = match verdict {
+            _ if !is_used => Health::UNUSED,
+            // Most proxies send it nothing before the verdict.
+            None if stored.is_some() && !seen.is_empty() && !one.is_leaving => Health::initial(),
+            _ => judge(one, verdict, seen),
+        };
         description(one, group, health)
     };
     if wanted.is_empty() {
@@ -243,11 +251,14 @@ impl Health {
     }
 }
 
-/// Healthy is who is so for all proxies. Where none has said anything lately, what is known of a task counts.
-fn judge(one: &Known<'_>, seen: &[&wire::TargetReport]) -> Health {
+/// The stored verdict counts. Without one, the reports do, and without those the health that is recorded on the task.
+fn judge(one: &Known<'_>, verdict: Option<&Verdict>, seen: &[&wire::TargetReport]) -> Health {
     if one.is_leaving {
         let reason = "Target.DeregistrationInProgress";
         return Health::new("draining", reason, "Target deregistration is in progress");
+    }
+    if let Some(verdict) = verdict {
+        return verdict.failure.as_deref().map_or(Health::HEALTHY, Health::unhealthy);
     }
     if let Some(ill) = seen.iter().find(|report| report.health() == Seen::Unhealthy) {
         return Health::unhealthy(&ill.detail);

@@ -11,7 +11,6 @@ use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
 use crate::ecs::task::{DesiredStatus, Observed, StopCode, TaskStatus};
 use crate::ecs::validate::{service, task_set};
 use crate::elbv2::address::Pool;
-use crate::elbv2::plan::target_health::{Seen, plan};
 use crate::elbv2::view::table::table;
 use crate::elbv2::{self as balancers, Standing, StandingNote, validate};
 use crate::fixture;
@@ -26,7 +25,7 @@ mod network;
 pub(crate) mod rules;
 
 /// A world with a target group `web` behind port 80. Gives the ARN of the group.
-pub(super) fn balanced(world: &mut World) -> String {
+pub(crate) fn balanced(world: &mut World) -> String {
     let group = pb::CreateTargetGroupRequest {
         name: Some("web".into()),
         protocol: Some("HTTP".into()),
@@ -137,70 +136,6 @@ fn what_is_made_twice_is_made_once_and_what_is_used_stays() {
     make(&mut world, |state, admission| validate::create_balancer(&balancer("other"), state, admission));
     let taken = validate::listener::create(&listener(&world, "other", &group), &world.state, &mut admission);
     assert!(verdict(taken).contains("Port 80 is in use by load balancer 'web'"));
-}
-
-#[test]
-fn a_task_counts_once_all_proxies_find_it_healthy_and_stops_once_none_sends_it_anything() {
-    let mut world = World::new();
-    let key = vpc(&mut world);
-    let group = balanced(&mut world);
-    create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
-        .expect("made");
-    let host = world.instance("default");
-    let definition = Arc::clone(world.state.task_definition(&key).expect("registered"));
-    let needed = definition.facts.required_attributes.iter().map(|name| (name.as_str(), None));
-    world.apply(Command::PutAttributes(vec![(host, needed.collect())]));
-    let service = Arc::clone(world.state.services().next().expect("made"));
-    let deployment = service.primary().expect("new").id;
-    let task = fixture::service_task(1, host.number(), &definition, &service, deployment);
-    let (id, by) = (task.id, Some((service.key.clone(), service.generation)));
-    world.apply(Command::StartTasks(StartTasks { service: by.clone(), tasks: vec![task] }));
-    let observed = fixture::seen(1, TaskStatus::Running, fixture::START);
-    let observed = Observed { address: Some([10, 0, 0, 7].into()), ..observed };
-    let reports = vec![TaskReport { task: id, observed }];
-    world.apply(Command::ReportTasks { instance: host, reports });
-    let seen = |health: wire::TargetHealth| {
-        let target = wire::TargetReport {
-            target_group: group.clone(),
-            address: "10.0.0.7:8080".into(),
-            health: health.into(),
-            detail: String::new(),
-        };
-        Seen::from(&wire::Report { targets: vec![target], ..wire::Report::default() })
-    };
-    let (well, ill, gone) =
-        (seen(wire::TargetHealth::Healthy), seen(wire::TargetHealth::Unhealthy), Seen::default());
-    let now = world.admission().now;
-    let noted = |state: &State, proxies: &[Seen]| match plan(state, proxies, now).commands.pop() {
-        Some(Command::NoteStandings(notes)) => notes.first().map(|note| note.standing),
-        _ => None,
-    };
-    assert_eq!(noted(&world.state, &[well.clone(), gone.clone()]), None, "one does not know it yet");
-    assert_eq!(noted(&world.state, &[ill.clone(), ill]), Some(Standing::Unhealthy));
-    assert_eq!(noted(&world.state, &[well.clone(), well.clone()]), Some(Standing::Healthy));
-    let (mut alone, command) = (world.state.clone(), balancers::Command::DeleteBalancer("web".into()));
-    let entry = Envelope { command: Command::Elb(command), issued_at: now, traceparent: None };
-    alone.apply(alone.revision() + 1, &entry).reply.expect("applied");
-    assert_eq!(
-        noted(&alone, std::slice::from_ref(&gone)),
-        Some(Standing::Healthy),
-        "nobody asks it, or ever will"
-    );
-    world.apply(Command::NoteStandings(vec![StandingNote { task: id, standing: Standing::Healthy }]));
-
-    let (code, reason) = (StopCode::ServiceSchedulerInitiated, String::new());
-    world.apply(Command::StopTasks(StopTasks { service: by, tasks: vec![id], code, reason }));
-    let told = |world: &World| world.state.task(id).expect("there").told();
-    assert_eq!(told(&world), DesiredStatus::Running, "it goes on with what it began");
-    assert_eq!(world.state.task(id).expect("there").shown_status(), TaskStatus::Deactivating);
-    assert!(table(&world.state).target_groups[0].targets.is_empty(), "and gets nothing new");
-    assert_eq!(noted(&world.state, &[gone.clone(), well]), None, "one has not let go of it");
-    assert_eq!(noted(&world.state, &[gone.clone(), gone]), Some(Standing::Released));
-    world.apply(Command::NoteStandings(vec![StandingNote { task: id, standing: Standing::Released }]));
-    assert_eq!(told(&world), DesiredStatus::Stopped);
-    let late = vec![StandingNote { task: id, standing: Standing::Healthy }];
-    assert_eq!(world.apply(Command::NoteStandings(late)), Outcome::Unchanged);
-    assert_eq!(told(&world), DesiredStatus::Stopped, "it is not held again by what comes late");
 }
 
 #[test]

@@ -1,105 +1,46 @@
-//! What proxies serve: the table of a region, made anew from the state. A proxy knows nothing of ECS or ELB.
+//! Renders load balancers and target groups for proxies, which know nothing of ECS or ELB.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 
-use super::target::{places, registered};
 use crate::ec2::network::Block;
 use crate::ec2::security_group::{Peer, Protocol, Rule as GroupRule};
 use crate::ec2::view::network;
 use crate::elbv2::{Listener, LoadBalancer, TargetGroup, attribute, is_http, is_secure, shares, tls_policy};
-use crate::servicediscovery::view::connect::{self, is_of_names};
 use crate::state::State;
 
-/// What proxies serve that understand everything. The keys of certificates are for who can open them.
-pub fn table(view: &State) -> wire::Table {
-    let tables = view.elb();
-    let used: BTreeSet<&str> = tables.balancers().flat_map(LoadBalancer::groups).collect();
-    let of = |balancer| {
-        let reach = Reach::of(view, balancer);
-        balancer.listeners.iter().flat_map(move |one| {
-            let transports: &[bool] = match one.spec.protocol() {
-                "UDP" => &[true],
-                "TCP_UDP" => &[false, true],
-                _ => &[false],
-            };
-            let made = transports.iter().map(|is_datagram| listener(balancer, one, &reach, *is_datagram));
-            made.flat_map(|made| on_host_addresses(balancer, made)).collect::<Vec<_>>()
-        })
-    };
-    let (named, mut named_groups) = connect::listeners(view);
-    let passage = connect::passage(&named_groups);
-    let listeners = tables.balancers().flat_map(of).chain(named).chain(passage).collect();
-    let secure = named_groups.iter().filter(|group| group.is_secure).map(|group| group.arn.clone());
-    let secure: BTreeSet<String> = secure.collect();
-    let mut hosts: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-    let mut targets: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let mut zones: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
-    for service in view.services().filter(|service| service.is_balanced() || service.is_connected()) {
-        let serving = view.tasks_of(&service.key).filter(|task| task.is_running() && view.is_reachable(task));
-        for task in serving {
-            let zone = view.instance(task.instance).map(|host| host.zone()).unwrap_or_default();
-            for place in places(view, service, task) {
-                let (is_named, (group, address)) = (is_of_names(&place), place);
-                if secure.contains(&group) {
-                    // Rather not at all than in the clear.
-                    let Some(host) = view.host_of(task) else { continue };
-                    hosts.entry(group.clone()).or_default().insert(address.to_string(), host.to_string());
-                }
-                if is_named && !zone.is_empty() {
-                    zones.entry(group.clone()).or_default().insert(address.to_string(), zone.to_owned());
-                }
-                targets.entry(group).or_default().push(address.to_string());
-            }
+/// The listeners of a load balancer, one for each transport and host address.
+pub(super) fn listeners(view: &State, balancer: &LoadBalancer) -> Vec<wire::Listener> {
+    let reach = Reach::of(view, balancer);
+    let mut all = Vec::new();
+    for one in &balancer.listeners {
+        let transports: &[bool] = match one.spec.protocol() {
+            "UDP" => &[true],
+            "TCP_UDP" => &[false, true],
+            _ => &[false],
+        };
+        for is_datagram in transports {
+            all.extend(on_host_addresses(balancer, listener(balancer, one, &reach, *is_datagram)));
         }
     }
-    for group in &mut named_groups {
-        group.targets = targets.remove(&group.arn).unwrap_or_default();
-        group.zones = zones.remove(&group.arn).unwrap_or_default();
-        group.hosts = hosts.remove(&group.arn).unwrap_or_default();
-    }
-    let aliased = view.services().filter(|service| service.has_aliases());
-    let published: BTreeSet<&str> =
-        aliased.flat_map(|service| &service.spec.load_balancers).map(|one| one.target_group_arn()).collect();
-    let group = |group: &TargetGroup| {
-        let arn = group.arn(view.scope());
-        used.contains(arn.as_str()).then(|| {
-            let mut targets = targets.remove(&arn).unwrap_or_default();
-            let by_hand = registered(view, group).filter_map(|(_, address)| address);
-            targets.extend(by_hand.map(|address| address.to_string()));
-            targets.sort_unstable();
-            targets.dedup();
-            // A UDP port of a Compose service has no TCP port that a health check could use.
-            let is_unchecked = group.spec.protocol() == "UDP" && published.contains(arn.as_str());
-            let mut served = target_group(group, arn, targets);
-            if let Some(check) = served.health_check.as_mut().filter(|_| is_unchecked) {
-                check.interval_ms = 0;
-            }
-            served
-        })
-    };
-    let target_groups = tables.groups().filter_map(group).chain(named_groups).collect();
-    let named = tables.balancers().flat_map(|balancer| &balancer.listeners).flat_map(Listener::certificates);
-    let named: BTreeSet<&str> = named.collect();
-    let certificate = |arn: &str| {
-        let found = view.certificate(arn)?;
-        let chain_pem = format!("{}\n{}", found.body_pem.trim_end(), found.chain_pem);
-        let named = found.spec.subject_alternative_names.iter().chain(&found.spec.domain_name);
-        let names: BTreeSet<String> = named.map(|name| name.to_lowercase()).collect();
-        Some(wire::Certificate {
-            arn: arn.to_owned(),
-            chain_pem,
-            private_key_pem: String::new(),
-            names: names.into_iter().collect(),
-        })
-    };
-    let certificates = named.into_iter().filter_map(certificate).collect();
-    let requests = view.certificates().filter_map(|certificate| certificate.request.as_ref());
-    let proofs = requests.flat_map(|request| request.proofs.clone()).collect();
-    wire::Table { listeners, target_groups, certificates, proofs, ..wire::Table::default() }
+    all
+}
+
+/// A certificate without its private key.
+pub(super) fn certificate(view: &State, arn: &str) -> Option<wire::Certificate> {
+    let found = view.certificate(arn)?;
+    let chain_pem = format!("{}\n{}", found.body_pem.trim_end(), found.chain_pem);
+    let named = found.spec.subject_alternative_names.iter().chain(&found.spec.domain_name);
+    let names: BTreeSet<String> = named.map(|name| name.to_lowercase()).collect();
+    Some(wire::Certificate {
+        arn: arn.to_owned(),
+        chain_pem,
+        private_key_pem: String::new(),
+        names: names.into_iter().collect(),
+    })
 }
 
 /// From where the ports of a load balancer are reached.
@@ -108,7 +49,7 @@ pub(crate) struct Reach<'a> {
     /// What its security groups let in; nothing where one of them restricts nothing.
     ingress: Option<Vec<&'a GroupRule>>,
     /// The VPC of its security groups. Empty for the default VPC.
-    vpc_id: String,
+    pub(crate) vpc_id: String,
     view: &'a State,
 }
 
@@ -130,16 +71,22 @@ impl<'a> Reach<'a> {
         Self { is_internal: false, ingress, vpc_id, view }
     }
 
-    /// The addresses that may connect to a port; nothing where all may.
-    pub(crate) fn sources(&self, port: u16, is_datagram: bool) -> Option<Vec<String>> {
+    /// The peers of the rules that apply to a port.
+    pub(crate) fn peers(&self, port: u16, is_datagram: bool) -> impl Iterator<Item = &Peer> {
         let asked = if is_datagram { Protocol::Udp } else { Protocol::Tcp };
-        let rules = self.ingress.as_ref()?.iter().filter(|rule| {
+        let rules = self.ingress.iter().flatten().filter(move |rule| {
             let is_in = |(from, to): (u16, u16)| (from..=to).contains(&port);
             (rule.protocol == Protocol::Any || rule.protocol == asked) && rule.ports.is_none_or(is_in)
         });
+        rules.map(|rule| &rule.peer)
+    }
+
+    /// The addresses that may connect to a port; nothing where all may.
+    pub(crate) fn sources(&self, port: u16, is_datagram: bool) -> Option<Vec<String>> {
+        self.ingress.as_ref()?;
         let mut sources = BTreeSet::new();
-        for rule in rules {
-            match &rule.peer {
+        for peer in self.peers(port, is_datagram) {
+            match peer {
                 Peer::Addresses(block) if block.prefix() == 0 => return None,
                 Peer::Addresses(block) => sources.extend(self.addresses(*block).iter().map(Block::to_string)),
                 Peer::Group(id) => sources.extend(self.members(id)),
@@ -254,7 +201,18 @@ fn http(balancer: &LoadBalancer, listener: &Listener) -> wire::HttpSettings {
     }
 }
 
-fn target_group(group: &TargetGroup, arn: String, targets: Vec<String>) -> wire::TargetGroup {
+/// `is_published` says that it stands for a published port of a Compose service.
+pub(super) fn target_group(
+    group: &TargetGroup,
+    arn: String,
+    targets: Vec<String>,
+    is_published: bool,
+) -> wire::TargetGroup {
+    let mut check = health_check(&group.spec);
+    // Such a UDP port has no TCP port that a health check could use.
+    if is_published && group.spec.protocol() == "UDP" {
+        check.interval_ms = 0;
+    }
     let own = group.attributes();
     let algorithm = match own.text(attribute::ALGORITHM) {
         "least_outstanding_requests" => wire::Algorithm::LeastOutstandingRequests,
@@ -272,7 +230,7 @@ fn target_group(group: &TargetGroup, arn: String, targets: Vec<String>) -> wire:
     wire::TargetGroup {
         arn,
         targets,
-        health_check: Some(health_check(&group.spec)),
+        health_check: Some(check),
         algorithm: algorithm.into(),
         slow_start_s: own.number(attribute::SLOW_START),
         stickiness,
@@ -281,9 +239,7 @@ fn target_group(group: &TargetGroup, arn: String, targets: Vec<String>) -> wire:
         tells_client: own.flag(attribute::PROXY_PROTOCOL),
         is_secure: is_secure(group.spec.protocol()),
         protocol: protocol(&group.spec).into(),
-        is_judged_by_answers: false,
-        zones: BTreeMap::new(),
-        hosts: BTreeMap::new(),
+        ..wire::TargetGroup::default()
     }
 }
 
@@ -451,19 +407,6 @@ pub fn codes(text: &str, allowed: RangeInclusive<u32>) -> Option<Vec<wire::Statu
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_codes_are_given_one_by_one_and_as_ranges() {
-        let read = |text: &str| {
-            codes(text, HTTP_CODES).map(|all| all.iter().map(|one| (one.first, one.last)).collect::<Vec<_>>())
-        };
-        assert_eq!(read("200"), Some(vec![(200, 200)]));
-        assert_eq!(read("200,302"), Some(vec![(200, 200), (302, 302)]));
-        assert_eq!(read("200-299,404"), Some(vec![(200, 299), (404, 404)]));
-        for wrong in ["", "2", "299-200", "200-", "ok", "200 ", "500"] {
-            assert_eq!(read(wrong), None, "{wrong:?}");
-        }
-    }
-}
+mod tests;
+#[cfg(test)]
+pub(crate) use tests::table;

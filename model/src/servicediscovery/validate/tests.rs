@@ -11,7 +11,7 @@ use crate::core::id::{InstanceId, ServiceKey, TaskId};
 use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
 use crate::ecs::task::{DesiredStatus, Observed, StopCode, TaskStatus};
 use crate::ecs::validate::service;
-use crate::elbv2::plan::target_health::plan;
+use crate::elbv2::plan::target_health::Planner;
 use crate::elbv2::validate::tests::make;
 use crate::elbv2::{Standing, StandingNote};
 use crate::fixture;
@@ -114,14 +114,14 @@ fn a_task_is_found_as_long_as_it_runs_and_stops_once_its_name_is_forgotten() {
     assert_eq!(verdict(name::delete(&delete, &world.state)), in_use);
 
     let now = world.admission().now;
-    let noted =
-        |world: &World, after: u64| match plan(&world.state, &[], now.plus(Duration::from_secs(after)))
-            .commands
-            .pop()
-        {
-            Some(Command::NoteStandings(notes)) => notes.first().map(|note| note.standing),
-            _ => None,
-        };
+    let noted = |world: &World, after: u64| match Planner::default()
+        .plan(&world.state, 0, now.plus(Duration::from_secs(after)))
+        .commands
+        .pop()
+    {
+        Some(Command::NoteStandings(notes)) => notes.first().map(|note| note.standing),
+        _ => None,
+    };
     assert_eq!(noted(&world, 0), Some(Standing::Healthy));
     world.apply(Command::NoteStandings(vec![StandingNote { task, standing: Standing::Healthy }]));
     stop(&mut world, task);

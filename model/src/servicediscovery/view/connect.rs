@@ -29,7 +29,7 @@ pub const RANGE: Block = Block::around(Ipv4Addr::new(169, 254, 176, 0), 20);
 pub const PROXY: Ipv4Addr = Ipv4Addr::new(169, 254, 176, 0);
 
 /// The port at which proxies take what others bring to the tasks of their host, over TLS.
-const PASSAGE_PORT: u16 = 7_413;
+pub(crate) const PASSAGE_PORT: u16 = 7_413;
 
 /// How long a request may take, and how long a connection may be silent, in seconds. Source: ECS API, `TimeoutConfiguration`.
 const REQUEST_S: u32 = 15;
@@ -225,7 +225,7 @@ impl Endpoint<'_> {
         mapping.is_some_and(|(_, mapping)| mapping.app_protocol() != ecs::ApplicationProtocol::Unspecified)
     }
 
-    fn listener(
+    pub(super) fn listener(
         &self,
         view: &State,
         outward: &Outward<'_>,

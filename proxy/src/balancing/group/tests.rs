@@ -18,7 +18,7 @@ fn group(told: &wire::TargetGroup, count: u16, interval_ms: u32) -> Group {
         Arc::new(Target::new("g", address, check, port.to_string(), shutdown.child(), Arc::clone(&signal)))
     };
     let group = Group::new(told, String::new(), Arc::clone(&signal), None);
-    group.set_targets((1..=count).map(target).collect(), told, "a");
+    group.set_targets((1..=count).map(target).collect(), Arc::new(told.clone()), "a");
     group
 }
 

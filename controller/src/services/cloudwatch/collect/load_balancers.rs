@@ -1,4 +1,4 @@
-//! The metrics of load balancers, of what proxies have counted since they began.
+//! The metrics of load balancers, from the sums of the proxies' counters. The lists of a report are sorted by ARN.
 //!
 //! Source of names and dimensions: ELB user guide, "CloudWatch metrics for your Application Load Balancer", and the same for network ones.
 
@@ -57,6 +57,13 @@ impl Counted {
             }
             balancers.insert(balancer.arn(view.scope()), (balancer, Answers::default()));
         }
+        let mut users: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for balancer in view.elb().balancers() {
+            let arn = balancer.arn(view.scope());
+            for group in balancer.groups() {
+                users.entry(group).or_default().insert(arn.clone());
+            }
+        }
         for group in view.elb().groups().filter(|group| !group.is_classic()) {
             let arn = group.arn(view.scope());
             let answers = self.all_since(&here, &arn);
@@ -64,8 +71,7 @@ impl Counted {
             let name = arn.split_once(":targetgroup/").map_or("", |(_, own)| own);
             let group = ("TargetGroup", format!("targetgroup/{name}"));
             let mut places = vec![(APPLICATION, vec![group.clone()])];
-            for user in view.elb().users(&arn) {
-                let user = user.arn(view.scope());
+            for user in users.remove(arn.as_str()).unwrap_or_default() {
                 let Some((balancer, all)) = balancers.get_mut(&user) else { continue };
                 *all = std::mem::take(all).and(answers.clone());
                 let namespace = if balancer.is_network() { NETWORK } else { APPLICATION };
@@ -173,9 +179,10 @@ impl Counted {
 
     /// What a proxy has counted of a group since the last time.
     fn since(&mut self, report: &traffic::Report, arn: &str) -> Answers {
-        let Some(now) = report.target_groups.iter().find(|told| told.arn == arn) else {
+        let Ok(at) = report.target_groups.binary_search_by(|told| told.arn.as_str().cmp(arn)) else {
             return Answers::default();
         };
+        let now = &report.target_groups[at];
         let before = self.groups.insert((report.proxy_id.clone(), arn.to_owned()), now.clone());
         let before = before.or_else(|| self.proxies.contains(&report.proxy_id).then(Default::default));
         before.map(|before| Answers::between(&before, now)).unwrap_or_default()
@@ -205,17 +212,16 @@ fn named(arn: &str) -> (&'static str, String) {
     ("LoadBalancer", arn.split_once("loadbalancer/").map_or("", |(_, own)| own).to_owned())
 }
 
-/// How many targets of a group some proxy finds healthy, and how many none does.
+/// The numbers of healthy and of unhealthy targets in a group.
 pub(super) fn health(arn: &str, reports: &[&traffic::Report]) -> (f64, f64) {
-    let targets = reports.iter().flat_map(|report| &report.targets);
-    let targets = || targets.clone().filter(|target| target.target_group == arn);
-    let of = |is_it: fn(TargetHealth) -> bool| -> BTreeSet<&str> {
-        targets().filter(|target| is_it(target.health())).map(|target| target.address.as_str()).collect()
+    let count = |wanted: TargetHealth| {
+        let targets = reports.iter().flat_map(|report| {
+            let first = report.targets.partition_point(|target| target.target_group.as_str() < arn);
+            report.targets[first..].iter().take_while(|target| target.target_group == arn)
+        });
+        number(targets.filter(|target| target.health() == wanted).count() as u64)
     };
-    let well = of(|health| health == TargetHealth::Healthy);
-    let ill = of(|health| health == TargetHealth::Unhealthy).difference(&well).count();
-    let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    (count(well.len()), count(ill))
+    (count(TargetHealth::Healthy), count(TargetHealth::Unhealthy))
 }
 
 // === impl Answers ===

@@ -1,0 +1,257 @@
+//! One proxy session: it reads reports, and sends the proxy what it lacks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::elbv2::compatibility::{WITH_UPDATES, understood};
+use berth_process::tls::{Certificate, PROXY_NAME};
+use berth_proto::traffic::v1 as pb;
+use prost::Message as _;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+use tonic::Streaming;
+
+use super::publisher::{Desired, Progress};
+use super::{Proxies, credential};
+use crate::keyring::HostCredential;
+use crate::limits::{PROXY_SYNC_TURN, ROUTE_PART_BYTES};
+
+/// A session without a report for this long is closed. Proxies send one every second.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The longest message that proxies below level 7 accept.
+const OLD_MESSAGE_BYTES: usize = 4 << 20;
+
+const REVOKED: &str = "its credential is no longer accepted";
+const CLOSED: &str = "the proxy closed it";
+
+/// See the module.
+pub(super) struct Connection {
+    pub(super) proxies: Proxies,
+    pub(super) id: String,
+    pub(super) host: String,
+    /// See `Report.level`.
+    pub(super) level: u32,
+    pub(super) credential: HostCredential,
+    pub(super) progress: Arc<Progress>,
+}
+
+/// What a session has sent.
+#[derive(Default)]
+struct Sent {
+    desired: Option<Desired>,
+    /// Of the entries that the proxy had when it connected. The first message uses them up.
+    digests: Vec<u64>,
+    /// The proxy's certificate for tunnels, and the key generation that issued it.
+    tunnel: Option<(u32, pb::Passage)>,
+    is_too_large: bool,
+}
+
+// === impl Connection ===
+
+impl Connection {
+    /// Runs the session, and returns why it ended. A proxy that does not read its tables is still heard.
+    pub(super) async fn run(
+        &self,
+        (reports, digests): (Streaming<pb::Report>, Vec<u64>),
+        desired: watch::Receiver<Option<Desired>>,
+        tables: mpsc::Sender<pb::Table>,
+    ) -> &'static str {
+        tokio::select! {
+            // Cancel-safe: the session ends with either.
+            reason = self.read(reports) => reason,
+            reason = Box::pin(self.write(desired, digests, tables)) => reason,
+        }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.credential.check(&self.proxies.consensus.view()).is_err()
+    }
+
+    async fn read(&self, mut reports: Streaming<pb::Report>) -> &'static str {
+        let mut error = String::new();
+        loop {
+            let report = match timeout(REPORT_TIMEOUT, reports.message()).await {
+                Ok(Ok(Some(report))) => credential::own(report, &self.credential, &self.host),
+                Ok(Ok(None)) => return CLOSED,
+                Ok(Err(_)) => return "the connection was lost",
+                Err(_) => return "the proxy stopped sending reports",
+            };
+            if self.is_revoked() {
+                return REVOKED;
+            }
+            if !report.is_beat && report.error != error {
+                error.clone_from(&report.error);
+                if !error.is_empty() {
+                    tracing::warn!(
+                        proxy = self.id,
+                        host = self.host,
+                        error,
+                        "a proxy cannot apply its routing table"
+                    );
+                }
+            }
+            self.proxies.key_sets.mark_stale(&report.stale_key_sets);
+            if !self.proxies.roster.lock().hear(&self.id, &self.progress, report) {
+                return "the proxy opened another one";
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        mut desired: watch::Receiver<Option<Desired>>,
+        digests: Vec<u64>,
+        tables: mpsc::Sender<pb::Table>,
+    ) -> &'static str {
+        let mut sent = Sent { digests, ..Sent::default() };
+        while desired.changed().await.is_ok() {
+            // A first table can be large, so sessions take turns.
+            let turn = if sent.desired.is_none() { self.proxies.syncs.acquire().await.ok() } else { None };
+            let Some(next) = desired.borrow_and_update().clone() else { continue };
+            if self.is_revoked() {
+                return REVOKED;
+            }
+            let has_updates = self.level >= WITH_UPDATES && next.settings.allows_updates;
+            let parts =
+                if has_updates { self.update(&next, &mut sent) } else { self.whole(&next, &mut sent) };
+            self.progress.advance(next.revision, !parts.is_empty(), !has_updates);
+            sent.desired = Some(next);
+            let mut sending = Box::pin(async {
+                for part in parts {
+                    tables.send(part).await.ok()?;
+                }
+                // There is room again when the connection has taken the last part.
+                tables.reserve().await.ok().map(drop)
+            });
+            // A slow proxy loses its turn, but still gets its table.
+            let in_time = timeout(PROXY_SYNC_TURN, &mut sending).await;
+            drop(turn);
+            let is_sent = match in_time {
+                Ok(result) => result.is_some(),
+                Err(_) => sending.await.is_some(),
+            };
+            if !is_sent {
+                return CLOSED;
+            }
+        }
+        "this controller is shutting down"
+    }
+
+    /// The messages that lead from what was sent to `next`.
+    fn update(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
+        let old = sent.desired.as_ref().filter(|old| old.settings.allows_updates);
+        let has_settings = old.is_none_or(|old| !has_same_settings(old, next));
+        let update = match old {
+            Some(old) => next.table.update(&next.proxy, &old.table, &old.proxy),
+            None => next.table.resume(&next.proxy, &std::mem::take(&mut sent.digests)),
+        };
+        if !has_settings && update.entries.is_empty() && update.removed.is_empty() {
+            return Vec::new();
+        }
+        let settings = if has_settings { self.settings(next, sent) } else { pb::Table::default() };
+        split(settings, pb::Update { revision: next.revision, has_settings, ..update })
+    }
+
+    /// The whole table, for an older proxy or during an upgrade of the controllers.
+    fn whole(&self, next: &Desired, sent: &mut Sent) -> Vec<pb::Table> {
+        if let Some(old) = sent.desired.as_ref().filter(|old| has_same_settings(old, next)) {
+            let update = next.table.update(&next.proxy, &old.table, &old.proxy);
+            if update.entries.is_empty() && update.removed.is_empty() {
+                return Vec::new();
+            }
+        }
+        sent.digests.clear();
+        let mut table = self.settings(next, sent);
+        next.table.fill(&next.proxy, &mut table);
+        let mut table = understood(table, self.level, next.proxy.has_keys);
+        if !table.listeners.iter().any(|listener| listener.is_passage) {
+            table.passage = None;
+        }
+        let is_too_large = self.level < WITH_UPDATES && table.encoded_len() > OLD_MESSAGE_BYTES;
+        if is_too_large && !sent.is_too_large {
+            tracing::warn!(
+                proxy = self.id,
+                host = self.host,
+                "the routing table is too large for this proxy; upgrade it"
+            );
+        }
+        sent.is_too_large = is_too_large;
+        vec![table]
+    }
+
+    /// A table with everything but entries.
+    fn settings(&self, next: &Desired, sent: &mut Sent) -> pb::Table {
+        let generation = next.settings.key_generation;
+        let port = next.settings.tunnel_port.filter(|_| next.proxy.has_keys);
+        let issued = sent.tunnel.take().filter(|(by, _)| *by == generation);
+        sent.tunnel =
+            port.and_then(|port| issued.or_else(|| Some((generation, self.issue(port, generation)?))));
+        pb::Table {
+            addresses: next.addresses.clone(),
+            addresses_revision: next.revision,
+            zone: next.proxy.host.zone.clone(),
+            passage: sent.tunnel.as_ref().map(|(_, tunnel)| tunnel.clone()),
+            ..next.settings.common.clone()
+        }
+    }
+
+    /// The certificate with which a proxy authenticates to others, for this session.
+    fn issue(&self, port: u16, generation: u32) -> Option<pb::Passage> {
+        let identity = &self.proxies.identity;
+        let issued = identity.active(generation).authority.issue_for_proxy();
+        let Certificate { certificate_pem, key_pem } = issued
+            .inspect_err(|error| tracing::error!(%error, "cannot issue a certificate for a proxy"))
+            .ok()?;
+        Some(pb::Passage {
+            port: port.into(),
+            name: PROXY_NAME.to_owned(),
+            authority_pem: identity.published_ca(generation).0,
+            chain_pem: certificate_pem,
+            private_key_pem: key_pem,
+        })
+    }
+}
+
+fn has_same_settings(one: &Desired, other: &Desired) -> bool {
+    Arc::ptr_eq(&one.settings, &other.settings)
+        && one.addresses == other.addresses
+        && one.proxy.host.zone == other.proxy.host.zone
+}
+
+/// Splits an update into messages of about [`ROUTE_PART_BYTES`]. The first has everything but the entries that do not fit.
+fn split(settings: pb::Table, mut update: pb::Update) -> Vec<pb::Table> {
+    let (mut parts, mut bytes, mut table) = (Vec::new(), 0, settings);
+    for entry in std::mem::take(&mut update.entries) {
+        if bytes >= ROUTE_PART_BYTES {
+            table.update = Some(pb::Update { has_more: true, ..std::mem::take(&mut update) });
+            parts.push(std::mem::take(&mut table));
+            bytes = 0;
+        }
+        bytes += entry.encoded_len();
+        update.entries.push(entry);
+    }
+    parts.push(pb::Table { update: Some(update), ..table });
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_update_is_split_and_only_its_last_part_ends_it() {
+        let entry = |key| pb::Entry { key, body: vec![0; ROUTE_PART_BYTES / 2], ..pb::Entry::default() };
+        let update =
+            pb::Update { revision: 7, entries: (0..5).map(entry).collect(), ..pb::Update::default() };
+        let parts = split(pb::Table { beat_ms: 1, ..pb::Table::default() }, update);
+        let shape = |table: &pb::Table| {
+            let update = table.update.as_ref().unwrap();
+            (table.beat_ms, update.revision, update.entries.len(), update.has_more)
+        };
+        assert_eq!(
+            parts.iter().map(shape).collect::<Vec<_>>(),
+            [(1, 7, 2, true), (0, 0, 2, true), (0, 0, 1, false)]
+        );
+    }
+}

@@ -1,0 +1,253 @@
+//! The proxies that have their session on this controller, and what the leader has yet to hear of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_proto::peer::v1::ProxyStatus;
+use berth_proto::traffic::v1 as pb;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::counters::Counters;
+use super::publisher::Progress;
+use crate::limits::{OBSERVATION_BYTES, PROXY_SILENCE};
+
+/// The longest that a proxy which is being restarted may ask to be waited for.
+const RESTART: Duration = Duration::from_secs(10);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    proxies: BTreeMap<String, Known>,
+    /// Increases that the leader has not been sent, by region.
+    counters: BTreeMap<String, Counters>,
+}
+
+/// A proxy that has its session here, or is about to come back.
+#[derive(Debug)]
+struct Known {
+    /// Its last whole report.
+    whole: pb::Report,
+    /// Identifies the session.
+    progress: Arc<Progress>,
+    heard: Instant,
+    is_open: bool,
+    back_by: Option<Instant>,
+    /// By group and address.
+    targets: BTreeMap<(String, String), (i32, String)>,
+    proofs: Vec<String>,
+    has_error: bool,
+    /// The targets that have changed since the last status.
+    changed: BTreeSet<(String, String)>,
+    /// Whether the next status is urgent.
+    has_news: bool,
+    /// Of the last status.
+    version: u64,
+    /// Whether the leader is thought to have that version.
+    is_synced: bool,
+}
+
+// === impl Roster ===
+
+impl Roster {
+    pub(super) fn len(&self) -> usize {
+        self.proxies.len()
+    }
+
+    /// Starts a session with its first report, and replaces an older session of the proxy. `version` is random.
+    pub(super) fn open(&mut self, first: pb::Report, progress: Arc<Progress>, version: u64) {
+        let mut known = Known {
+            whole: pb::Report::default(),
+            progress,
+            heard: Instant::now(),
+            is_open: true,
+            back_by: None,
+            targets: BTreeMap::new(),
+            proofs: first.proofs.clone(),
+            has_error: false,
+            changed: BTreeSet::new(),
+            has_news: true,
+            // It is never 0, which means "whole".
+            version: version / 2 + 1,
+            is_synced: false,
+        };
+        known.merge(&first);
+        known.whole = first;
+        self.proxies.insert(known.whole.proxy_id.clone(), known);
+    }
+
+    /// Records a later report. Returns false if the session was replaced.
+    pub(super) fn hear(&mut self, id: &str, session: &Arc<Progress>, report: pb::Report) -> bool {
+        let known = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session));
+        let Some(known) = known else { return false };
+        known.heard = Instant::now();
+        if report.is_beat {
+            return true;
+        }
+        let back_within = Duration::from_millis(report.back_within_ms.into()).min(RESTART);
+        known.back_by = (!back_within.is_zero()).then(|| known.heard + back_within);
+        // Under the same lock as the draining targets, so that no status has the revision without them.
+        known.has_news |= session.acknowledge(report.revision) || known.proofs != report.proofs;
+        known.proofs.clone_from(&report.proofs);
+        known.has_error = !report.error.is_empty();
+        known.merge(&report);
+        let region = known.whole.region.clone();
+        if !report.is_delta {
+            self.counters.entry(region.clone()).or_default().add_since(&report, &known.whole);
+            known.whole = pb::Report { region, proxy_id: id.to_owned(), ..report };
+        } else if !report.target_groups.is_empty() || !report.load_balancers.is_empty() {
+            self.counters.entry(region).or_default().add(&report);
+        }
+        true
+    }
+
+    /// Ends a session.
+    pub(super) fn close(&mut self, id: &str, session: &Arc<Progress>) {
+        if let Some(known) = self.proxies.get_mut(id).filter(|known| Arc::ptr_eq(&known.progress, session)) {
+            known.is_open = false;
+        }
+        let now = Instant::now();
+        self.proxies.retain(|_, known| known.is_open || known.is_restarting(now));
+    }
+
+    /// The proxies that are not silent, for the liveness call.
+    pub(super) fn live(&self) -> Vec<pb::Beat> {
+        let beat = |known: &Known| pb::Beat {
+            proxy_id: known.whole.proxy_id.clone(),
+            region: known.whole.region.clone(),
+            silent_ms: millis(known.heard.elapsed()),
+            ..pb::Beat::default()
+        };
+        self.proxies.values().filter(|known| known.is_live()).map(beat).collect()
+    }
+
+    /// The proxies that may hold virtual IPs. One that is being restarted counts as present until it should be back.
+    pub(super) fn beats(&self) -> Vec<pb::Beat> {
+        let now = Instant::now();
+        let beat = |known: &Known| pb::Beat {
+            proxy_id: known.whole.proxy_id.clone(),
+            host_name: known.whole.host_name.clone(),
+            predecessor: known.whole.predecessor.clone(),
+            can_hold: known.whole.can_hold,
+            region: known.whole.region.clone(),
+            silent_ms: if known.is_restarting(now) { 0 } else { millis(now - known.heard) },
+        };
+        self.proxies.values().filter(|known| known.is_open || known.is_restarting(now)).map(beat).collect()
+    }
+
+    /// The last whole report of each proxy, for a leader below feature level 17. They include the counters.
+    pub(super) fn take_reports(&mut self) -> Vec<pb::Report> {
+        self.counters.clear();
+        for known in self.proxies.values_mut() {
+            known.is_synced = false;
+            known.changed.clear();
+        }
+        self.proxies.values().filter(|known| known.is_live()).map(|known| known.whole.clone()).collect()
+    }
+
+    /// The statuses of the proxies with news, or of all. They are cut off after [`OBSERVATION_BYTES`]; the rest is in the next call.
+    pub(super) fn take_statuses(&mut self, of_all: bool) -> Vec<ProxyStatus> {
+        let (mut statuses, mut bytes) = (Vec::new(), 0);
+        for known in self.proxies.values_mut().filter(|known| known.is_live()) {
+            known.has_news |= of_all;
+            if bytes < OBSERVATION_BYTES && std::mem::take(&mut known.has_news) {
+                let status = known.status();
+                bytes += status.encoded_len();
+                statuses.push(status);
+            }
+        }
+        statuses
+    }
+
+    /// The increases of counters since the last call, in parts of a bounded size.
+    pub(super) fn take_counters(&mut self) -> Vec<pb::Report> {
+        const GROUPS: usize = 1_000;
+        let mut parts = Vec::new();
+        for (region, counters) in std::mem::take(&mut self.counters) {
+            let mut rest = counters.report(&region);
+            while rest.target_groups.len() > GROUPS {
+                let target_groups = rest.target_groups.split_off(rest.target_groups.len() - GROUPS);
+                parts.push(pb::Report { region: region.clone(), target_groups, ..pb::Report::default() });
+            }
+            parts.push(rest);
+        }
+        parts
+    }
+
+    /// The leader lacks the last status of these proxies.
+    pub(super) fn resend(&mut self, ids: &[String]) {
+        for id in ids {
+            if let Some(known) = self.proxies.get_mut(id) {
+                (known.is_synced, known.has_news) = (false, true);
+            }
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
+// === impl Known ===
+
+impl Known {
+    fn is_live(&self) -> bool {
+        self.is_open && self.heard.elapsed() <= PROXY_SILENCE
+    }
+
+    fn is_restarting(&self, now: Instant) -> bool {
+        self.back_by.is_some_and(|by| by > now)
+    }
+
+    fn merge(&mut self, report: &pb::Report) {
+        let mut seen = BTreeSet::new();
+        for target in &report.targets {
+            let key = (target.target_group.clone(), target.address.clone());
+            // A whole report may list a replaced target that is still draining after its successor.
+            if !seen.insert(key.clone()) {
+                continue;
+            }
+            let new = (target.health() != pb::TargetHealth::Unspecified)
+                .then(|| (target.health, target.detail.clone()));
+            let old = match new.clone() {
+                Some(new) => self.targets.insert(key.clone(), new),
+                None => self.targets.remove(&key),
+            };
+            if old != new {
+                self.changed.insert(key);
+            }
+        }
+        if !report.is_delta {
+            self.changed
+                .extend(self.targets.extract_if(.., |key, _| !seen.contains(key)).map(|(key, _)| key));
+        }
+        self.has_news |= !self.changed.is_empty();
+    }
+
+    fn status(&mut self) -> ProxyStatus {
+        let (is_whole, changed) = (!self.is_synced, std::mem::take(&mut self.changed));
+        let target = |key: &(String, String)| {
+            let (health, detail) = self.targets.get(key).cloned().unwrap_or_default();
+            pb::TargetReport { target_group: key.0.clone(), address: key.1.clone(), health, detail }
+        };
+        let mut status = ProxyStatus {
+            proxy_id: self.whole.proxy_id.clone(),
+            revision: self.progress.revision(),
+            silent_ms: millis(self.heard.elapsed()),
+            proofs: self.proofs.clone(),
+            has_whole_tables: self.progress.has_whole_tables(),
+            has_error: self.has_error,
+            ..ProxyStatus::default()
+        };
+        if is_whole {
+            status.targets = self.targets.keys().map(target).collect();
+            (status.region, status.host_name) = (self.whole.region.clone(), self.whole.host_name.clone());
+        } else {
+            (status.base, status.targets) = (self.version, changed.iter().map(target).collect());
+        }
+        self.version += u64::from(is_whole || !changed.is_empty());
+        self.is_synced = true;
+        ProxyStatus { version: self.version, ..status }
+    }
+}

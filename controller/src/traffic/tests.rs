@@ -1,0 +1,140 @@
+//! The way of reports from a session to the leader.
+
+use berth_model::core::time::Timestamp;
+use berth_model::state::State;
+use berth_proto::peer::v1::ProxyStatus;
+use pb::TargetHealth::{self, Draining, Healthy, Unhealthy, Unspecified};
+use prost::Message as _;
+use tokio::time::advance;
+
+use super::*;
+use crate::limits::PROXY_SILENCE;
+
+/// A follower with one proxy, and the leader.
+struct Pair {
+    roster: Roster,
+    session: Arc<Progress>,
+    leader: Heard,
+}
+
+fn target(number: usize, health: TargetHealth) -> pb::TargetReport {
+    let address = format!("10.0.0.1:{number}");
+    pb::TargetReport { target_group: "g".to_owned(), address, health: health.into(), detail: String::new() }
+}
+
+fn whole(targets: usize, requests: u64) -> pb::Report {
+    pb::Report {
+        proxy_id: "p".to_owned(),
+        region: State::default().scope().region.clone(),
+        targets: (0..targets).map(|number| target(number, Healthy)).collect(),
+        target_groups: vec![pb::TargetGroupReport { arn: "g".to_owned(), requests, ..Default::default() }],
+        ..pb::Report::default()
+    }
+}
+
+impl Pair {
+    fn new(targets: usize) -> Self {
+        let mut pair = Self { roster: Roster::default(), session: Arc::default(), leader: Heard::default() };
+        pair.roster.open(whole(targets, 100), Arc::clone(&pair.session), 7);
+        pair.send();
+        pair
+    }
+
+    fn hear(&mut self, targets: Vec<pb::TargetReport>) {
+        assert!(self.roster.hear(
+            "p",
+            &self.session,
+            pb::Report { targets, is_delta: true, ..Default::default() }
+        ));
+    }
+
+    /// Returns the number of bytes.
+    fn send(&mut self) -> usize {
+        let statuses = self.roster.take_statuses(true);
+        let bytes = statuses.iter().map(ProxyStatus::encoded_len).sum();
+        let unknown = self.leader.observe(statuses, &self.roster.take_counters());
+        self.roster.resend(&unknown);
+        bytes
+    }
+
+    fn known(&self) -> Vec<TargetHealth> {
+        self.leader
+            .targets("g")
+            .iter()
+            .flat_map(|report| &report.targets)
+            .map(pb::TargetReport::health)
+            .collect()
+    }
+
+    fn requests(&self) -> u64 {
+        self.leader.totals(false).iter().flat_map(|report| &report.target_groups).map(|it| it.requests).sum()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_proxy_costs_the_same_with_any_number_of_targets() {
+    let idle = |targets, is_old| {
+        let mut pair = Pair::new(targets);
+        assert_eq!(pair.known().len(), targets);
+        let report =
+            if is_old { whole(targets, 100) } else { pb::Report { is_delta: true, ..Default::default() } };
+        pair.roster.hear("p", &pair.session, report);
+        assert!(pair.roster.take_statuses(false).is_empty());
+        pair.send()
+    };
+    assert_eq!([idle(1_000, false), idle(1_000, true)], [idle(0, false); 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_catches_up_after_a_lost_call_and_after_an_election() {
+    let mut pair = Pair::new(3);
+    pair.hear(vec![target(0, Unhealthy), target(1, Unspecified)]);
+    drop(pair.roster.take_statuses(false));
+    pair.hear(vec![target(2, Draining)]);
+    pair.send();
+    assert_eq!(pair.known(), [Healthy; 3], "a delta does not apply without the one before");
+    pair.send();
+    assert_eq!(pair.known(), [Unhealthy, Draining]);
+    pair.leader.reset();
+    pair.send();
+    pair.send();
+    assert_eq!(pair.known(), [Unhealthy, Draining]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_proxy_is_forgotten_unless_the_liveness_call_lists_it() {
+    let mut pair = Pair::new(1);
+    let plan = |pair: &Pair| pair.leader.plan(&State::default(), 0, Timestamp::default());
+    advance(PROXY_SILENCE * 2).await;
+    pair.hear(Vec::new());
+    pair.leader.vouch(pair.roster.live());
+    plan(&pair);
+    assert_eq!(pair.known(), [Healthy]);
+    advance(PROXY_SILENCE * 2).await;
+    pair.leader.vouch(pair.roster.live());
+    plan(&pair);
+    assert_eq!(pair.known(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_are_counted_once_whichever_way_they_come() {
+    let mut pair = Pair::new(0);
+    pair.roster.hear("p", &pair.session, whole(0, 103));
+    pair.roster.hear("p", &pair.session, pb::Report { is_delta: true, ..whole(0, 4) });
+    pair.send();
+    pair.send();
+    assert_eq!(pair.requests(), 7, "what the first report has was counted elsewhere");
+    for requests in [50, 60] {
+        pair.leader.hear(vec![pb::Report { proxy_id: "old".to_owned(), ..whole(0, requests) }]);
+    }
+    assert_eq!(pair.requests(), 17);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_replaced_session_does_not_end_its_successor() {
+    let mut pair = Pair::new(0);
+    pair.roster.open(whole(0, 0), Arc::default(), 9);
+    assert!(!pair.roster.hear("p", &pair.session, whole(0, 0)));
+    pair.roster.close("p", &pair.session);
+    assert_eq!(pair.roster.live().len(), 1);
+}

@@ -1,0 +1,53 @@
+//! Finds what tasks use, on the controller that has their agent's session or on the leader.
+
+use berth_model::core::id::InstanceId;
+use berth_proto::agent::v1 as agent;
+use berth_proto::peer::v1 as peer;
+use tonic::async_trait;
+
+use super::{PEER_TIMEOUT, Usages, unavailable};
+use crate::api;
+use crate::error::Unavailable;
+use crate::session::usage::AskError;
+
+// === impl Usages ===
+
+#[async_trait]
+impl api::UsageSource for Usages {
+    async fn read(
+        &self,
+        instance: InstanceId,
+        question: agent::ReadUsage,
+    ) -> Result<agent::Usage, Unavailable> {
+        match self.sessions.usage().ask(instance, question.clone()).await {
+            Ok(answer) => return Ok(answer),
+            Err(AskError::NotHere) => {}
+            Err(error) => return Err(unavailable(error)),
+        }
+        let others = self.consensus.members().into_iter().filter(|member| member.id != self.consensus.id());
+        for member in others {
+            let mut peer = self.consensus.peer_at(&member.address);
+            if let Ok(Ok(answer)) =
+                tokio::time::timeout(PEER_TIMEOUT, peer.read_usage(question.clone())).await
+            {
+                return Ok(answer.into_inner());
+            }
+        }
+        Err(Unavailable("the task's agent is not connected to any controller".into()))
+    }
+
+    async fn all(&self) -> Result<Vec<agent::TaskSample>, Unavailable> {
+        let leader = self.consensus.leadership().borrow().leader.clone();
+        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
+        if leader.id == self.consensus.id() {
+            return Ok(self.sessions.samples().all());
+        }
+        let mut leader = self.consensus.peer_at(&leader.address);
+        let answer = leader.list_task_samples(peer::ListTaskSamplesRequest {});
+        match tokio::time::timeout(PEER_TIMEOUT, answer).await {
+            Ok(Ok(answer)) => Ok(answer.into_inner().tasks),
+            Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
+            Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! An index from target groups to their targets, which follows the state at a cost that depends on what changed.
+//!
+//! It compares each view with the previous one. The tables are persistent maps, so the comparison skips what both share.
+
+use core::net::{Ipv4Addr, SocketAddrV4};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::hosts::{Hosts, Identity};
+use super::target::{places, registered};
+use crate::core::diff::changes;
+use crate::core::id::{ServiceKey, TaskId};
+use crate::ecs::task::Task;
+use crate::elbv2::{LoadBalancer, TargetGroup};
+use crate::state::State;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    /// The state that the index describes.
+    pub(crate) view: State,
+    pub(crate) hosts: Hosts,
+    /// The ARNs of the groups that a listener forwards to.
+    used: BTreeSet<String>,
+    /// The running tasks in each group.
+    groups: BTreeMap<String, BTreeMap<ServiceKey, Vec<(SocketAddrV4, TaskId)>>>,
+    /// The groups under which each service is listed.
+    services: BTreeMap<ServiceKey, BTreeSet<String>>,
+}
+
+/// What may differ from the previous view.
+#[derive(Debug, Default)]
+pub(crate) struct Touched {
+    pub(crate) services: BTreeSet<ServiceKey>,
+    /// ARNs of target groups, and names of Service Connect groups.
+    pub(crate) groups: BTreeSet<String>,
+    /// Names of load balancers.
+    pub(crate) balancers: BTreeSet<String>,
+    /// Names of hosts whose instances or task addresses changed.
+    pub(crate) hosts: BTreeSet<String>,
+    pub(crate) has_instances: bool,
+    /// Whether a task got or lost an address.
+    pub(crate) has_addresses: bool,
+}
+
+// === impl Members ===
+
+impl Members {
+    /// Moves to another view of the same region.
+    pub(crate) fn update(&mut self, view: &State) -> Touched {
+        let old = std::mem::replace(&mut self.view, view.clone());
+        let mut touched = Touched::default();
+        let mut machines = self.compare_instances(&old, view, &mut touched);
+        for (_, before, now) in changes(&old.tasks, &view.tasks) {
+            touched.services.extend(before.or(now).and_then(|task| task.service()));
+            let client = |task: Option<&Arc<Task>>| {
+                let task = task.filter(|task| !task.is_stopped())?;
+                Some((task.observed.address?, task.instance))
+            };
+            if client(before) != client(now) {
+                touched.has_addresses = true;
+                machines.extend(before.into_iter().chain(now).filter_map(|task| view.host_of(task)));
+            }
+        }
+        let names = machines.into_iter().flat_map(|address| self.hosts.names(view, address));
+        touched.hosts.extend(names.map(str::to_owned));
+        touched.services.extend(changes(&old.services, &view.services).map(|(key, ..)| key.clone()));
+        self.compare_balancing(&old, view, &mut touched);
+        for key in &touched.services {
+            self.index(view, key, &mut touched.groups);
+        }
+        touched
+    }
+
+    /// Whether a listener forwards to this group.
+    pub(crate) fn is_used(&self, arn: &str) -> bool {
+        self.used.contains(arn)
+    }
+
+    /// The services that have running tasks in a group.
+    pub(crate) fn services(&self, arn: &str) -> impl Iterator<Item = &ServiceKey> {
+        self.groups.get(arn).into_iter().flat_map(BTreeMap::keys)
+    }
+
+    /// The running tasks in a group.
+    pub(super) fn tasks(&self, arn: &str) -> impl Iterator<Item = (SocketAddrV4, TaskId)> {
+        self.groups.get(arn).into_iter().flat_map(BTreeMap::values).flatten().copied()
+    }
+
+    /// All targets of a group, each with its task unless it was registered manually.
+    pub(crate) fn targets(&self, group: &TargetGroup, arn: &str) -> BTreeMap<SocketAddrV4, Option<TaskId>> {
+        let manual = registered(&self.view, group).filter_map(|(_, address)| Some((address?, None)));
+        manual.chain(self.tasks(arn).map(|(address, task)| (address, Some(task)))).collect()
+    }
+
+    /// Returns the addresses of the machines whose instances changed.
+    fn compare_instances(&mut self, old: &State, view: &State, touched: &mut Touched) -> BTreeSet<Ipv4Addr> {
+        let mut machines = BTreeSet::new();
+        for (id, before, now) in changes(&old.instances, &view.instances) {
+            let [before, now] = [before, now].map(|instance| instance.map(|it| Identity::of(it)));
+            if before == now {
+                continue;
+            }
+            self.hosts.replace(*id, before.as_ref(), now.as_ref());
+            touched.has_instances = true;
+            touched.services.extend(view.tasks_on(*id).filter_map(|task| task.service()));
+            for identity in before.iter().chain(&now) {
+                touched.hosts.extend(identity.name.map(str::to_owned));
+                machines.extend(identity.address);
+            }
+        }
+        if touched.has_instances {
+            // Targets can be registered by the name of their instance.
+            let manual = view.elb.groups().filter(|group| !group.targets.is_empty());
+            touched.groups.extend(manual.map(|group| group.arn(view.scope())));
+        }
+        machines
+    }
+
+    fn compare_balancing(&mut self, old: &State, view: &State, touched: &mut Touched) {
+        let mut has_classic = false;
+        for (name, before, now) in changes(&old.elb.balancers, &view.elb.balancers) {
+            touched.balancers.insert(name.clone());
+            has_classic |= before.into_iter().chain(now).any(|balancer| balancer.classic.is_some());
+        }
+        if !touched.balancers.is_empty() {
+            let used = view.elb.balancers().flat_map(LoadBalancer::groups).map(str::to_owned).collect();
+            touched.groups.extend(self.used.symmetric_difference(&used).cloned());
+            self.used = used;
+        }
+        for (_, before, now) in changes(&old.elb.groups, &view.elb.groups) {
+            for group in before.into_iter().chain(now) {
+                let arn = group.arn(view.scope());
+                has_classic |= group.is_classic();
+                touched.services.extend(self.services(&arn).cloned());
+                touched.groups.insert(arn);
+            }
+        }
+        for (name, ..) in changes(&old.elb.health, &view.elb.health) {
+            touched.groups.extend(view.elb.groups.get(name).map(|group| group.arn(view.scope())));
+        }
+        if has_classic {
+            // The listeners of a Classic Load Balancer decide in which groups a task is.
+            let balanced = view.services().filter(|service| service.is_balanced());
+            touched.services.extend(balanced.map(|service| service.key.clone()));
+        }
+    }
+
+    /// Lists the tasks of one service again, and adds its previous and current groups to `touched`.
+    fn index(&mut self, view: &State, key: &ServiceKey, touched: &mut BTreeSet<String>) {
+        for arn in self.services.remove(key).unwrap_or_default() {
+            if self.groups.get_mut(&arn).is_some_and(|group| group.remove(key).is_some() && group.is_empty())
+            {
+                self.groups.remove(&arn);
+            }
+            touched.insert(arn);
+        }
+        let service = view.service(key).filter(|service| service.is_balanced() || service.is_connected());
+        let Some(service) = service else { return };
+        let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for task in view.tasks_of(key).filter(|task| task.is_running() && view.is_reachable(task)) {
+            for (arn, address) in places(view, service, task) {
+                groups.entry(arn).or_default().push((address, task.id));
+            }
+        }
+        touched.extend(groups.keys().cloned());
+        self.services.insert(key.clone(), groups.keys().cloned().collect());
+        for (arn, tasks) in groups {
+            self.groups.entry(arn).or_default().insert(key.clone(), tasks);
+        }
+    }
+}

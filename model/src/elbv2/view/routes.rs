@@ -1,0 +1,284 @@
+//! The routing table of a region, updated incrementally from view to view.
+//!
+//! Each listener, target group and certificate is an entry, which is rendered and encoded once for all proxies. An entry that has not
+//! changed keeps its pointer, so that two versions of the table are compared quickly ([`update`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::traffic::v1 as wire;
+
+use self::entry::{Entry, Value};
+pub use self::update::{Host, Subscriber, Table};
+use super::members::{Members, Touched};
+use super::{handover, table};
+use crate::acm::Certificate;
+use crate::core::diff::changes;
+use crate::core::id::ServiceKey;
+use crate::core::time::Timestamp;
+use crate::ec2::security_group::Peer;
+use crate::elbv2::health::Verdict;
+use crate::elbv2::{Listener, LoadBalancer};
+use crate::servicediscovery::view::admission::{Clients, Policy, Ports};
+use crate::servicediscovery::view::connect;
+use crate::state::State;
+
+mod entry;
+pub mod update;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Routes {
+    table: Table,
+    members: Members,
+    /// The keys of the entries that each owner has in the table.
+    owned: BTreeMap<Owner, Vec<u64>>,
+    /// Load balancers whose allowed sources include the addresses of tasks or hosts.
+    dynamic: BTreeSet<String>,
+    /// Services with a Service Connect port that uses TLS.
+    encrypted: BTreeSet<ServiceKey>,
+    handovers: BTreeMap<String, wire::Handover>,
+    /// The tasks of the whole region, for proxies whose host is unknown. Computed when one needs it.
+    everybody: Option<Arc<Clients>>,
+}
+
+/// What an update changed besides entries.
+#[derive(Debug, Default)]
+pub struct Changed {
+    hosts: BTreeSet<String>,
+    has_all_hosts: bool,
+    has_addresses: bool,
+    /// Load balancers, certificates or the holders of virtual IPs.
+    pub has_settings: bool,
+}
+
+/// What entries are rendered from.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Balancer(String),
+    Group(String),
+    Service(ServiceKey),
+    Certificates,
+    Tunnel,
+}
+
+// === impl Routes ===
+
+impl Routes {
+    /// The current version. Cheap to clone.
+    pub const fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Moves to another view of the same region. `unseal` returns the private key of a certificate.
+    pub fn update(
+        &mut self,
+        view: &State,
+        now: Timestamp,
+        unseal: &dyn Fn(&Certificate) -> String,
+    ) -> Changed {
+        let old = self.members.view.clone();
+        let mut touched = self.members.update(view);
+        let has_rules = !old.security_groups.ptr_eq(&view.security_groups)
+            || !old.vpcs.resources.ptr_eq(&view.vpcs.resources);
+        let has_certificates = !old.certificates.ptr_eq(&view.certificates) || !touched.balancers.is_empty();
+        let has_addresses = touched.has_addresses || has_rules;
+        // The meaning of a CIDR block in a VPC depends on the networks of the hosts.
+        let has_everything = has_rules || (touched.has_instances && view.vpcs.has_resources());
+        self.widen(&old, view, has_everything, &mut touched);
+        self.hand_over(view, now, &mut touched);
+        for name in &touched.balancers {
+            self.render_balancer(view, name);
+        }
+        for arn in &touched.groups {
+            let entries = self.render_group(view, arn).into_iter().collect();
+            self.replace(Owner::Group(arn.clone()), entries);
+        }
+        self.render_services(view, &touched.services);
+        if has_certificates {
+            self.render_certificates(view, unseal);
+        }
+        if has_addresses {
+            self.everybody = None;
+        }
+        Changed {
+            hosts: touched.hosts,
+            has_all_hosts: has_rules,
+            has_addresses,
+            has_settings: has_certificates || !old.elb.holders.ptr_eq(&view.elb.holders),
+        }
+    }
+
+    /// What the table of a proxy with this host name depends on.
+    pub fn host(&mut self, name: &str) -> Host {
+        let (view, hosts) = (&self.members.view, &self.members.hosts);
+        let instances = hosts.instances(view, name);
+        let clients = match &instances {
+            Some(instances) => {
+                Arc::new(Clients::of(view, instances.iter().flat_map(|id| view.tasks_on(*id))))
+            }
+            None => {
+                Arc::clone(self.everybody.get_or_insert_with(|| Arc::new(Clients::of(view, view.tasks()))))
+            }
+        };
+        Host { zone: hosts.zone(view, name).to_owned(), clients, is_known: instances.is_some() }
+    }
+
+    /// The port of the mTLS tunnel between proxies, if any service needs it.
+    pub fn tunnel_port(&self) -> Option<u16> {
+        (!self.encrypted.is_empty()).then_some(connect::PASSAGE_PORT)
+    }
+
+    /// Adds the load balancers and services whose listeners depend on something else that changed.
+    fn widen(&self, old: &State, view: &State, has_everything: bool, touched: &mut Touched) {
+        if has_everything {
+            touched.balancers.extend(view.elb.balancers.keys().cloned());
+        } else if touched.has_addresses || touched.has_instances {
+            touched.balancers.extend(self.dynamic.iter().cloned());
+        }
+        if has_everything || !old.discovery.namespaces.ptr_eq(&view.discovery.namespaces) {
+            touched.services.extend(view.discovery.names().filter_map(|name| name.owner.clone()));
+        }
+        for (_, before, now) in changes(&old.discovery.names, &view.discovery.names) {
+            touched.services.extend(before.into_iter().chain(now).filter_map(|name| name.owner.clone()));
+        }
+    }
+
+    fn hand_over(&mut self, view: &State, now: Timestamp, touched: &mut Touched) {
+        let is_possible = handover::is_possible(view, now);
+        let handovers = if is_possible { handover::target_groups(view, now) } else { BTreeMap::new() };
+        if handovers != self.handovers {
+            touched.groups.extend(handovers.keys().chain(self.handovers.keys()).cloned());
+            touched.services.extend(view.discovery.names().filter_map(|name| name.owner.clone()));
+            self.handovers = handovers;
+        }
+    }
+
+    fn render_balancer(&mut self, view: &State, name: &str) {
+        let balancer = view.elb.balancers.get(name);
+        let listeners = balancer.map(|balancer| table::listeners(view, balancer)).unwrap_or_default();
+        let is_restricted = listeners.iter().any(|listener| listener.is_restricted);
+        if is_restricted && balancer.is_some_and(|balancer| may_admit_tasks(view, balancer)) {
+            self.dynamic.insert(name.to_owned());
+        } else {
+            self.dynamic.remove(name);
+        }
+        let entries = listeners.into_iter().map(|listener| Entry::new(Value::Listener(Box::new(listener))));
+        self.replace(Owner::Balancer(name.to_owned()), entries.collect());
+    }
+
+    fn render_group(&self, view: &State, arn: &str) -> Option<Entry> {
+        let group = view.elb.group(arn, view.scope()).filter(|_| self.members.is_used(arn))?;
+        let targets = self.members.targets(group, arn);
+        let is_published = self
+            .members
+            .services(arn)
+            .filter_map(|key| view.service(key))
+            .any(|service| service.has_aliases());
+        let addresses = targets.keys().map(ToString::to_string).collect();
+        let mut rendered = table::target_group(group, arn.to_owned(), addresses, is_published);
+        let health = view.elb.health(&group.name);
+        if let Some(health) = health {
+            let others = targets
+                .iter()
+                .filter(|(at, task)| !health.verdict(**at, **task).is_some_and(Verdict::is_healthy));
+            rendered.has_verdicts = true;
+            rendered.not_healthy = others.map(|(address, _)| address.to_string()).collect();
+        }
+        let entry = self.group_entry(rendered);
+        Some(Entry { checkers: health.map(|health| health.checkers.clone()), ..entry })
+    }
+
+    fn group_entry(&self, group: wire::TargetGroup) -> Entry {
+        let handover = self.handovers.get(&group.arn).cloned();
+        Entry { handover, ..Entry::new(Value::Group(Box::new(group))) }
+    }
+
+    /// Renders the Service Connect ports of these services.
+    fn render_services(&mut self, view: &State, services: &BTreeSet<ServiceKey>) {
+        let mut ports = None;
+        for key in services {
+            let mut entries = Vec::new();
+            self.encrypted.remove(key);
+            for endpoint in connect::endpoints_of(view, key) {
+                let ports = ports.get_or_insert_with(|| Ports::new(view));
+                let Some((listener, groups, policy)) = ports.render(&endpoint) else { continue };
+                let (policy, is_secure) = (Arc::new(policy), endpoint.is_secure());
+                if is_secure {
+                    self.encrypted.insert(key.clone());
+                }
+                entries.extend(groups.into_iter().map(|group| self.connected_group(view, group, &policy)));
+                let entry = Entry::new(Value::Listener(Box::new(listener)));
+                entries.push(Entry { policy: Some(policy), needs_keys: is_secure, ..entry });
+            }
+            self.replace(Owner::Service(key.clone()), entries);
+        }
+        let tunnel = self.tunnel_port().map(|port| {
+            let listener =
+                wire::Listener { port: port.into(), is_passage: true, ..wire::Listener::default() };
+            Entry::new(Value::Listener(Box::new(listener)))
+        });
+        self.replace(Owner::Tunnel, tunnel.into_iter().collect());
+    }
+
+    fn connected_group(&self, view: &State, mut group: wire::TargetGroup, policy: &Arc<Policy>) -> Entry {
+        for (address, task) in self.members.tasks(&group.arn.clone()) {
+            let Some(task) = view.task(task) else { continue };
+            if group.is_secure {
+                // Without the address of its host, it could only be reached unencrypted.
+                let Some(host) = view.host_of(task) else { continue };
+                group.hosts.insert(address.to_string(), host.to_string());
+            }
+            if let Some(host) = view.instance(task.instance).filter(|host| !host.zone().is_empty()) {
+                group.zones.insert(address.to_string(), host.zone().to_owned());
+            }
+            group.targets.push(address.to_string());
+        }
+        // The proxy at the other end of a tunnel needs the group too, and so does one that has to keep its targets after a restore.
+        let is_for_all = group.is_secure || self.handovers.contains_key(&group.arn);
+        let (policy, needs_keys) = ((!is_for_all).then(|| Arc::clone(policy)), group.is_secure);
+        Entry { policy, needs_keys, ..self.group_entry(group) }
+    }
+
+    fn render_certificates(&mut self, view: &State, unseal: &dyn Fn(&Certificate) -> String) {
+        let listeners = view.elb.balancers().flat_map(|balancer| &balancer.listeners);
+        let named: BTreeSet<&str> = listeners.flat_map(Listener::certificates).collect();
+        let entry = |arn: &str| {
+            let private_key_pem = unseal(view.certificate(arn)?);
+            let certificate = wire::Certificate { private_key_pem, ..table::certificate(view, arn)? };
+            Some(Entry::new(Value::Certificate(certificate)))
+        };
+        self.replace(Owner::Certificates, named.into_iter().filter_map(entry).collect());
+    }
+
+    fn replace(&mut self, owner: Owner, entries: Vec<Entry>) {
+        // A port that moves to another owner gets another key, so the order of rendering does not matter.
+        let name = if entries.is_empty() { String::new() } else { format!("{owner:?}") };
+        let keys: Vec<u64> = entries.into_iter().map(|entry| self.table.put(&name, entry)).collect();
+        for gone in self.owned.remove(&owner).into_iter().flatten().filter(|key| !keys.contains(key)) {
+            self.table.remove(gone);
+        }
+        if !keys.is_empty() {
+            self.owned.insert(owner, keys);
+        }
+    }
+}
+
+/// Whether a rule of a load balancer may stand for the addresses of tasks or hosts.
+fn may_admit_tasks(view: &State, balancer: &LoadBalancer) -> bool {
+    let groups = balancer.spec.security_groups.iter().filter_map(|id| view.security_group(id));
+    view.vpcs.has_resources()
+        || groups.flat_map(|group| &group.ingress).any(|rule| matches!(rule.peer, Peer::Group(_)))
+}
+
+// === impl Changed ===
+
+impl Changed {
+    /// Whether [`Routes::host`] may return something other than `known` for this name.
+    pub fn affects(&self, name: &str, known: &Host) -> bool {
+        self.has_all_hosts || self.hosts.contains(name) || (self.has_addresses && !known.is_known)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

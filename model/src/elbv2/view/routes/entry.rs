@@ -1,0 +1,115 @@
+//! One entry of a routing table, and the form in which a proxy gets it.
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::Arc;
+
+use berth_proto::rpc::Portable as _;
+use berth_proto::traffic::v1 as wire;
+
+use crate::servicediscovery::view::admission::{Clients, Policy};
+
+/// See the module.
+#[derive(Debug, PartialEq)]
+pub(super) struct Entry {
+    pub(super) value: Value,
+    /// The encoded value, and its hash.
+    pub(super) body: Vec<u8>,
+    pub(super) hash: u64,
+    /// Whether only proxies that may have private keys get it.
+    pub(super) needs_keys: bool,
+    /// The rules for the callers of a Service Connect port. A group that has them goes only to hosts with a caller.
+    pub(super) policy: Option<Arc<Policy>>,
+    /// The proxies that check a group, unless all do.
+    pub(super) checkers: Option<Vec<String>>,
+    pub(super) handover: Option<wire::Handover>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Value {
+    Listener(Box<wire::Listener>),
+    Group(Box<wire::TargetGroup>),
+    Certificate(wire::Certificate),
+}
+
+/// An entry as one proxy gets it.
+pub(super) struct Rendered<'a> {
+    entry: &'a Entry,
+    /// Encoded fields that follow the common body. Protobuf merges them into the message.
+    suffix: Vec<u8>,
+    pub(super) version: u64,
+}
+
+/// Builds may hash differently. A proxy that moves between them then gets its table again.
+pub(super) fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+// === impl Entry ===
+
+impl Entry {
+    pub(super) fn new(value: Value) -> Self {
+        let (body, needs_keys) = match &value {
+            Value::Listener(listener) => (listener.written(), listener.tls.is_some() || listener.is_passage),
+            Value::Group(group) => (group.written(), false),
+            Value::Certificate(certificate) => (certificate.written(), true),
+        };
+        Self { value, hash: hash(&body), body, needs_keys, policy: None, checkers: None, handover: None }
+    }
+
+    pub(super) fn key(&self, owner: &str) -> u64 {
+        match &self.value {
+            Value::Listener(it) => hash(&(owner, &it.address, it.port, it.is_datagram)),
+            Value::Group(group) => hash(&group.arn),
+            Value::Certificate(certificate) => hash(&certificate.arn),
+        }
+    }
+
+    /// Whether a proxy gets it.
+    pub(super) fn is_for(&self, has_keys: bool, clients: &Clients) -> bool {
+        let is_unused = matches!(self.value, Value::Group(_))
+            && self.policy.as_ref().is_some_and(|policy| !policy.has_callers(clients));
+        (has_keys || !self.needs_keys) && !is_unused
+    }
+
+    /// Whether a proxy leaves the health checks to others. During a handover it has targets that they do not know.
+    pub(super) fn is_checked_elsewhere(&self, proxy: &str) -> bool {
+        self.handover.is_none() && self.checkers.as_ref().is_some_and(|all| all.iter().all(|id| id != proxy))
+    }
+
+    pub(super) fn render(&self, proxy: &str, clients: &Clients) -> Rendered<'_> {
+        let suffix = match (&self.value, &self.policy) {
+            (Value::Listener(_), Some(policy)) => {
+                policy.additions(clients).map(|additions| additions.written()).unwrap_or_default()
+            }
+            (Value::Group(_), _) if self.is_checked_elsewhere(proxy) => {
+                wire::TargetGroup { is_checked_elsewhere: true, ..wire::TargetGroup::default() }.written()
+            }
+            _ => Vec::new(),
+        };
+        let handover = self.handover.as_ref().map(|it| (&it.restored, &it.stopping));
+        let is_common = suffix.is_empty() && handover.is_none();
+        let version = if is_common { self.hash } else { hash(&(self.hash, &suffix, handover)) };
+        Rendered { entry: self, suffix, version }
+    }
+}
+
+// === impl Rendered ===
+
+impl Rendered<'_> {
+    pub(super) fn message(&self, key: u64) -> wire::Entry {
+        let kind = match self.entry.value {
+            Value::Listener(_) => wire::EntryKind::Listener,
+            Value::Group(_) => wire::EntryKind::TargetGroup,
+            Value::Certificate(_) => wire::EntryKind::Certificate,
+        };
+        wire::Entry {
+            key,
+            version: self.version,
+            kind: kind.into(),
+            body: [self.entry.body.as_slice(), &self.suffix].concat(),
+            handover: self.entry.handover.clone(),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! What one proxy gets of a routing table: the changes since a version, the buckets that differ from its own, or everything.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use berth_proto::routes::{bucket, digests};
+use berth_proto::traffic::v1 as wire;
+use imbl::OrdMap;
+
+use super::entry::{Entry, Rendered, Value};
+use crate::core::diff::changes;
+use crate::servicediscovery::view::admission::Clients;
+
+/// One version of a region's routing table.
+#[derive(Clone, Debug, Default)]
+pub struct Table(OrdMap<u64, Shared>);
+
+/// The entries that differ between two versions, with their old and new values.
+#[derive(Debug)]
+pub struct Difference<'a>(Vec<[Option<&'a Shared>; 2]>);
+
+/// A proxy.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Subscriber {
+    /// Its id.
+    pub id: String,
+    /// Whether it may have private keys.
+    pub has_keys: bool,
+    /// Its host.
+    pub host: Host,
+}
+
+/// What a proxy's table depends on of its host.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Host {
+    /// Empty if it is unknown.
+    pub zone: String,
+    pub(super) clients: Arc<Clients>,
+    /// Whether an agent has the host's name. If not, any task of the region may run there.
+    pub(super) is_known: bool,
+}
+
+/// Compares by pointer.
+#[derive(Clone, Debug)]
+struct Shared(Arc<Entry>);
+
+impl PartialEq for Shared {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+// === impl Table ===
+
+impl Table {
+    /// Returns the key of the entry.
+    pub(super) fn put(&mut self, owner: &str, entry: Entry) -> u64 {
+        let key = entry.key(owner);
+        if self.0.get(&key).is_none_or(|known| *known.0 != entry) {
+            self.0.insert(key, Shared(Arc::new(entry)));
+        }
+        key
+    }
+
+    pub(super) fn remove(&mut self, key: u64) {
+        self.0.remove(&key);
+    }
+
+    /// What has changed since `old`.
+    pub fn since<'a>(&'a self, old: &'a Self) -> Difference<'a> {
+        Difference(changes(&old.0, &self.0).map(|(_, old, new)| [old, new]).collect())
+    }
+
+    /// The update for a proxy that got `old` when it was described by `was`.
+    pub fn update(&self, proxy: &Subscriber, old: &Self, was: &Subscriber) -> wire::Update {
+        let mut keys: BTreeSet<u64> = changes(&old.0, &self.0).map(|(key, ..)| *key).collect();
+        let (before, now) = (&was.host.clients, &proxy.host.clients);
+        if before != now {
+            let is_affected =
+                |entry: &Entry| entry.policy.as_ref().is_some_and(|it| it.distinguishes(before, now));
+            keys.extend(self.0.iter().filter(|(_, entry)| is_affected(&entry.0)).map(|(key, _)| *key));
+        }
+        let mut update = wire::Update::default();
+        for key in keys {
+            let known = was.render(old.0.get(&key)).map(|known| known.version);
+            match proxy.render(self.0.get(&key)) {
+                Some(new) if known != Some(new.version) => update.entries.push(new.message(key)),
+                None if known.is_some() => update.removed.push(key),
+                Some(_) | None => {}
+            }
+        }
+        update
+    }
+
+    /// The update for a proxy whose entries have these digests. Without any, it has no entries.
+    pub fn resume(&self, proxy: &Subscriber, theirs: &[u64]) -> wire::Update {
+        let rendered = self.0.iter().filter_map(|(key, entry)| Some((*key, proxy.render(Some(entry))?)));
+        let all: Vec<(u64, Rendered<'_>)> = rendered.collect();
+        let ours = digests(all.iter().map(|(key, entry)| (*key, entry.version)));
+        let differs = |at: u32| ours[at as usize] != theirs.get(at as usize).copied().unwrap_or_default();
+        let changed = all.iter().filter(|(key, _)| differs(bucket(*key)));
+        wire::Update {
+            replaced_buckets: (0..berth_proto::routes::BUCKETS).filter(|at| differs(*at)).collect(),
+            entries: changed.map(|(key, entry)| entry.message(*key)).collect(),
+            ..wire::Update::default()
+        }
+    }
+
+    /// Adds all entries to `table`, for a proxy that gets whole tables and checks every target.
+    pub fn fill(&self, proxy: &Subscriber, table: &mut wire::Table) {
+        for Shared(entry) in self.0.values().filter(|entry| proxy.needs(entry)) {
+            match &entry.value {
+                Value::Listener(listener) => {
+                    let mut listener = (**listener).clone();
+                    if let Some(more) = entry.policy.as_ref().and_then(|it| it.additions(&proxy.host.clients))
+                    {
+                        listener.sources.extend(more.sources);
+                        listener.barred.extend(more.barred);
+                    }
+                    table.listeners.push(listener);
+                }
+                Value::Group(group) => {
+                    table.handovers.extend(entry.handover.clone().map(|it| (group.arn.clone(), it)));
+                    table.target_groups.push((**group).clone());
+                }
+                Value::Certificate(certificate) => table.certificates.push(certificate.clone()),
+            }
+        }
+    }
+}
+
+// === impl Difference ===
+
+impl Difference<'_> {
+    /// Whether the versions are the same.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a proxy may get an update because of it.
+    pub fn affects(&self, proxy: &Subscriber) -> bool {
+        self.0.iter().any(|pair| match pair {
+            // Often only the checkers have changed.
+            [Some(Shared(old)), Some(Shared(new))]
+                if old.checkers != new.checkers && old.hash == new.hash =>
+            {
+                old.handover != new.handover
+                    || old.is_checked_elsewhere(&proxy.id) != new.is_checked_elsewhere(&proxy.id)
+            }
+            _ => pair.iter().flatten().any(|entry| proxy.needs(entry)),
+        })
+    }
+}
+
+// === impl Subscriber ===
+
+impl Subscriber {
+    fn needs(&self, entry: &Shared) -> bool {
+        entry.0.is_for(self.has_keys, &self.host.clients)
+    }
+
+    fn render<'a>(&self, entry: Option<&'a Shared>) -> Option<Rendered<'a>> {
+        entry.filter(|entry| self.needs(entry)).map(|entry| entry.0.render(&self.id, &self.host.clients))
+    }
+}

@@ -1,0 +1,22 @@
+//! How a proxy and a controller find out which entries of a routing table differ, without sending them.
+//!
+//! Entries fall into buckets by their keys. The proxy sends one digest for each bucket, and the controller replaces the buckets whose
+//! digests differ from its own. Neither needs a history, so this works with any controller and after a restore.
+
+/// The number of buckets. Their digests take 4 KiB.
+pub const BUCKETS: u32 = 512;
+
+/// The bucket of an entry.
+pub const fn bucket(key: u64) -> u32 {
+    (key % BUCKETS as u64) as u32
+}
+
+/// The digest of each bucket, from the key and the version of every entry. That of an empty bucket is 0.
+pub fn digests(entries: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
+    let mut digests = vec![0_u64; BUCKETS as usize];
+    for (key, version) in entries {
+        let digest = &mut digests[bucket(key) as usize];
+        *digest = digest.wrapping_add(key.rotate_left(32) ^ version);
+    }
+    digests
+}

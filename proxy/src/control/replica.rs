@@ -1,0 +1,219 @@
+//! This proxy's copy of its routing table: it applies what a controller sends, serves the result and caches it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use berth_proto::routes::{bucket, digests};
+use berth_proto::rpc::Portable as _;
+use berth_proto::traffic::v1 as wire;
+use wire::EntryKind;
+
+use crate::balancing::routes::Parts;
+use crate::control::cache::Kept;
+use crate::traffic::Traffic;
+
+/// Sees every target group that a simulated proxy receives.
+pub(crate) type Observer = Box<dyn Fn(&wire::TargetGroup) + Send + Sync>;
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Replica {
+    settings: wire::Table,
+    /// The version and the value of each entry, by key. Empty while a controller sends whole tables.
+    entries: BTreeMap<u64, (u64, Option<Value>)>,
+    /// Entries that could not be read. They keep their previous values.
+    errors: BTreeMap<u64, String>,
+    cache: Option<Kept>,
+    pub(super) observer: Option<Observer>,
+    /// Whether it keeps only the groups that it checks, so that a thousand simulated proxies fit into one process.
+    pub(super) is_sparse: bool,
+}
+
+enum Value {
+    Listener(Arc<wire::Listener>),
+    Group(Arc<wire::TargetGroup>),
+    Certificate(Box<wire::Certificate>),
+}
+
+// === impl Replica ===
+
+impl Replica {
+    /// Serves what is in the cache. Also returns whether there was anything.
+    pub(crate) fn open(cache: Kept, traffic: &Traffic) -> (Self, bool) {
+        let (mut replica, tables) = (Self::default(), cache.load());
+        match tables.as_slice() {
+            [] => {}
+            [whole] if whole.update.is_none() => traffic.serve(whole),
+            updates => {
+                for table in updates {
+                    replica.merge(table, traffic);
+                }
+                replica.serve(traffic);
+            }
+        }
+        replica.cache = Some(cache);
+        (replica, !tables.is_empty())
+    }
+
+    /// See `Report.digests`.
+    pub(super) fn digests(&self) -> Vec<u64> {
+        if self.entries.is_empty() {
+            return Vec::new();
+        }
+        digests(self.entries.iter().map(|(key, (version, _))| (*key, *version)))
+    }
+
+    /// Why the table is not what the controller sent.
+    pub(super) fn error(&self) -> Option<&str> {
+        self.errors.values().next().map(String::as_str)
+    }
+
+    /// How often the controller wants a heartbeat; 0 for never.
+    pub(super) const fn beat_ms(&self) -> u32 {
+        self.settings.beat_ms
+    }
+
+    /// Applies a whole table or a complete update.
+    pub(crate) fn apply(&mut self, mut table: wire::Table, traffic: &Traffic) {
+        let Some(update) = &table.update else {
+            for group in &mut table.target_groups {
+                if let Some(handover) = table.handovers.get(&group.arn) {
+                    carry_over(group, handover, traffic);
+                }
+            }
+            traffic.serve(&table);
+            self.settings = wire::Table { beat_ms: table.beat_ms, ..wire::Table::default() };
+            (self.entries, self.errors) = (BTreeMap::new(), BTreeMap::new());
+            self.cache.iter_mut().for_each(|cache| cache.store(&table));
+            return;
+        };
+        if self.merge(&table, traffic).is_none_or(|groups| !traffic.serve_targets(&groups)) {
+            self.serve(traffic);
+        }
+        // The targets that a handover keeps are not in the update.
+        let has_handover = update.entries.iter().any(|entry| entry.handover.is_some());
+        if let Some(mut cache) = self.cache.take() {
+            if has_handover || !cache.append(&table) {
+                cache.store(&self.snapshot());
+            }
+            self.cache = Some(cache);
+        }
+    }
+
+    /// Changes the entries. Returns the changed groups if nothing else has changed.
+    fn merge(&mut self, table: &wire::Table, traffic: &Traffic) -> Option<Vec<Arc<wire::TargetGroup>>> {
+        let update = table.update.as_ref()?;
+        let (mut groups, mut has_more) = (Vec::new(), update.has_settings);
+        if update.has_settings {
+            self.settings = wire::Table { update: None, ..table.clone() };
+        }
+        let mut removed = update.removed.clone();
+        if !update.replaced_buckets.is_empty() {
+            let buckets: BTreeSet<u32> = update.replaced_buckets.iter().copied().collect();
+            let sent: BTreeSet<u64> = update.entries.iter().map(|entry| entry.key).collect();
+            removed.extend(
+                self.entries.keys().filter(|key| buckets.contains(&bucket(**key)) && !sent.contains(*key)),
+            );
+        }
+        for key in removed {
+            has_more |= self.entries.remove(&key).is_some_and(|(_, value)| value.is_some());
+            self.errors.remove(&key);
+        }
+        for entry in &update.entries {
+            let read = self.read(entry, traffic);
+            let known = self.entries.entry(entry.key).or_default();
+            match read {
+                Ok(value) => {
+                    match &value {
+                        Some(Value::Group(group)) => groups.push(Arc::clone(group)),
+                        other => has_more |= other.is_some() || known.1.is_some(),
+                    }
+                    *known = (entry.version, value);
+                    self.errors.remove(&entry.key);
+                }
+                Err(error) => {
+                    // No digest matches this version, so the next session sends the entry again.
+                    known.0 = 0;
+                    self.errors.insert(entry.key, error);
+                }
+            }
+        }
+        (!has_more).then_some(groups)
+    }
+
+    fn read(&self, entry: &wire::Entry, traffic: &Traffic) -> Result<Option<Value>, String> {
+        let kind = entry.kind();
+        let invalid = |error| format!("cannot decode a routing table entry of kind {kind:?}: {error}");
+        Ok(match kind {
+            EntryKind::Unspecified => {
+                return Err(format!("unknown routing table entry of kind {}", entry.kind));
+            }
+            EntryKind::TargetGroup => {
+                let mut group = wire::TargetGroup::read(&entry.body).map_err(invalid)?;
+                self.observer.iter().for_each(|observe| observe(&group));
+                if let Some(handover) = &entry.handover {
+                    carry_over(&mut group, handover, traffic);
+                }
+                let is_dropped = self.is_sparse && (group.is_checked_elsewhere || group.is_judged_by_answers);
+                (!is_dropped).then(|| Value::Group(Arc::new(group)))
+            }
+            _ if self.is_sparse => None,
+            EntryKind::Listener => {
+                Some(Value::Listener(Arc::new(wire::Listener::read(&entry.body).map_err(invalid)?)))
+            }
+            EntryKind::Certificate => {
+                Some(Value::Certificate(Box::new(wire::Certificate::read(&entry.body).map_err(invalid)?)))
+            }
+        })
+    }
+
+    fn serve(&self, traffic: &Traffic) {
+        let (listeners, groups, certificates) = Default::default();
+        let mut parts = Parts { settings: &self.settings, listeners, groups, certificates };
+        for value in self.entries.values().filter_map(|(_, value)| value.as_ref()) {
+            match value {
+                Value::Listener(listener) => parts.listeners.push(Arc::clone(listener)),
+                Value::Group(group) => parts.groups.push(Arc::clone(group)),
+                Value::Certificate(certificate) => parts.certificates.push((**certificate).clone()),
+            }
+        }
+        traffic.serve_parts(&parts);
+    }
+
+    /// One update with everything.
+    fn snapshot(&self) -> wire::Table {
+        let entry = |(key, (version, value)): (&u64, &(u64, Option<Value>))| {
+            let (kind, body) = match value.as_ref()? {
+                Value::Listener(listener) => (EntryKind::Listener, listener.written()),
+                Value::Group(group) => (EntryKind::TargetGroup, group.written()),
+                Value::Certificate(certificate) => (EntryKind::Certificate, certificate.written()),
+            };
+            Some(wire::Entry { key: *key, version: *version, kind: kind.into(), body, handover: None })
+        };
+        let entries = self.entries.iter().filter_map(entry).collect();
+        let update = wire::Update { entries, has_settings: true, ..wire::Update::default() };
+        wire::Table { update: Some(update), ..self.settings.clone() }
+    }
+}
+
+/// Adds the targets that are being served to a group that is handed over after a restore.
+fn carry_over(group: &mut wire::TargetGroup, handover: &wire::Handover, traffic: &Traffic) {
+    let served = traffic.routes().groups.get(&group.arn).map(|served| served.told());
+    let Some(old) = served.filter(|old| old.is_secure == group.is_secure && !old.targets.is_empty()) else {
+        return;
+    };
+    group.targets.retain(|target| !handover.restored.contains(target) && !old.targets.contains(target));
+    group.targets.extend(old.targets.iter().filter(|target| !handover.stopping.contains(target)).cloned());
+    group.zones.extend(old.zones.clone());
+    group.hosts.extend(old.hosts.clone());
+    if old.has_verdicts {
+        let others = old.not_healthy.iter().filter(|it| !group.not_healthy.contains(it));
+        let others: Vec<String> = others.cloned().collect();
+        group.not_healthy.extend(others);
+    } else {
+        group.has_verdicts = false;
+    }
+}
+
+#[cfg(test)]
+mod tests;

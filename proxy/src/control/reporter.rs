@@ -1,0 +1,100 @@
+//! Builds the targets and counters of reports, whole or as changes since the previous report.
+
+use std::collections::BTreeMap;
+
+use berth_proto::traffic::v1 as wire;
+
+use crate::traffic::Traffic;
+
+/// What the controller was told.
+#[derive(Debug, Default)]
+pub(super) struct Reporter {
+    /// By group and address.
+    targets: BTreeMap<String, BTreeMap<String, wire::TargetReport>>,
+    /// Only those with requests.
+    groups: BTreeMap<String, wire::TargetGroupReport>,
+    balancers: BTreeMap<String, wire::LoadBalancerReport>,
+}
+
+// === impl Reporter ===
+
+impl Reporter {
+    pub(super) fn whole(&mut self, traffic: &Traffic) -> wire::Report {
+        traffic.news().take();
+        let report = wire::Report {
+            targets: traffic.report(),
+            target_groups: traffic.report_groups(),
+            load_balancers: traffic.report_balancers(),
+            ..wire::Report::default()
+        };
+        *self = Self::default();
+        for target in &report.targets {
+            let group = self.targets.entry(target.target_group.clone()).or_default();
+            group.entry(target.address.clone()).or_insert_with(|| target.clone());
+        }
+        let used = report.target_groups.iter().filter(|group| group.requests > 0);
+        self.groups = used.map(|group| (group.arn.clone(), group.clone())).collect();
+        self.balancers = report.load_balancers.iter().map(|it| (it.arn.clone(), it.clone())).collect();
+        report
+    }
+
+    /// The targets that have changed.
+    pub(super) fn delta(&mut self, traffic: &Traffic) -> wire::Report {
+        let mut targets = Vec::new();
+        for arn in traffic.news().take() {
+            let mut now = BTreeMap::new();
+            for target in traffic.report_group(&arn) {
+                now.entry(target.address.clone()).or_insert(target);
+            }
+            let mut before = self.targets.remove(&arn).unwrap_or_default();
+            for (address, target) in &now {
+                if before.remove(address).is_none_or(|before| before.health != target.health) {
+                    targets.push(target.clone());
+                }
+            }
+            let gone = |target| wire::TargetReport { health: 0, detail: String::new(), ..target };
+            targets.extend(before.into_values().map(gone));
+            if !now.is_empty() {
+                self.targets.insert(arn, now);
+            }
+        }
+        wire::Report { targets, is_delta: true, ..wire::Report::default() }
+    }
+
+    /// Adds the increases of the counters to a delta.
+    pub(super) fn add_counters(&mut self, traffic: &Traffic, report: &mut wire::Report) {
+        let routes = traffic.routes();
+        self.groups.retain(|arn, _| routes.groups.contains_key(arn));
+        for (arn, group) in routes.groups.iter().filter(|(_, group)| group.tally.requests() > 0) {
+            if self.groups.get(arn).is_some_and(|before| group.tally.is_at(before)) {
+                continue;
+            }
+            let now = group.tally.report(arn);
+            let before = self.groups.insert(arn.clone(), now.clone());
+            // A group that left the table and returned counts from zero.
+            let before = before.filter(|before| before.requests <= now.requests).unwrap_or_default();
+            report.target_groups.push(wire::TargetGroupReport {
+                requests: now.requests - before.requests,
+                answers: increases(&now.answers, &before.answers),
+                unreachable: now.unreachable.saturating_sub(before.unreachable),
+                latencies: increases(&now.latencies, &before.latencies),
+                latency_us: now.latency_us.saturating_sub(before.latency_us),
+                arn: now.arn,
+            });
+        }
+        self.balancers.retain(|arn, _| routes.faults.contains_key(arn));
+        for mut now in traffic.report_balancers().into_iter().filter(|now| !now.faults.is_empty()) {
+            let before = self.balancers.insert(now.arn.clone(), now.clone()).unwrap_or_default();
+            now.faults.retain(|status, count| {
+                *count = count.saturating_sub(before.faults.get(status).copied().unwrap_or_default());
+                *count > 0
+            });
+            report.load_balancers.extend(Some(now).filter(|now| !now.faults.is_empty()));
+        }
+    }
+}
+
+fn increases(now: &[u64], before: &[u64]) -> Vec<u64> {
+    let before = before.iter().chain(std::iter::repeat(&0));
+    now.iter().zip(before).map(|(now, before)| now.saturating_sub(*before)).collect()
+}

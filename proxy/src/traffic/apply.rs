@@ -1,0 +1,171 @@
+//! Puts a table, or a change of some target groups, into service. What has not changed is reused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use berth_process::shutdown::OnError;
+use berth_proto::traffic::v1 as wire;
+
+use super::Traffic;
+use crate::balancing::group::Group;
+use crate::balancing::routes::{Parts, Routes};
+use crate::balancing::signal::Signal;
+use crate::balancing::target::{Target, Way};
+use crate::health::check::{self, Start};
+use crate::http::cookie;
+use crate::virtual_ip::conflict::Assignment;
+
+// === impl Traffic ===
+
+impl Traffic {
+    /// Serves this table from the next request on.
+    pub fn serve(&self, table: &wire::Table) {
+        self.serve_parts(&Parts::of(table));
+    }
+
+    /// The same for a table that is stored in parts. A request sees all of the change or none of it.
+    pub(crate) fn serve_parts(&self, parts: &Parts<'_>) {
+        let (before, settings) = (self.routes(), parts.settings);
+        self.0.passage.set(settings.passage.as_ref());
+        let is_same_place = before.zone == settings.zone && before.cookie_key == settings.cookie_key;
+        let (mut groups, mut removed) = (BTreeMap::new(), Vec::new());
+        for told in &parts.groups {
+            let old = before.groups.get(&told.arn);
+            let same = old.filter(|old| is_same_place && old.is(told)).cloned();
+            let group = same.unwrap_or_else(|| {
+                let fresh = || Arc::new(Signal::new(&told.arn, Arc::clone(&self.0.news)));
+                let signal = old.map_or_else(fresh, |old| Arc::clone(&old.signal));
+                let cookie = cookie::text(&settings.cookie_key, &[&told.arn]);
+                let group = Group::new(told, cookie, signal, old.map(AsRef::as_ref));
+                let previous = old.map(|old| old.targets()).unwrap_or_default();
+                removed.extend(self.fill(&group, told, &previous, (&settings.zone, &settings.cookie_key)));
+                Arc::new(group)
+            });
+            groups.insert(told.arn.clone(), group);
+        }
+        for (_, gone) in before.groups.iter().filter(|(arn, _)| !groups.contains_key(*arn)) {
+            removed.extend(gone.targets().iter().cloned());
+        }
+        let routes = Routes::new(parts, groups, &before);
+        let wanted = routes.places();
+        self.replace(removed, || *self.0.routes.write() = Arc::new(routes));
+        if !self.0.is_simulated {
+            self.listen(&wanted);
+        }
+        self.0.addresses.send_if_modified(|known| {
+            let listeners = parts.listeners.iter().map(AsRef::as_ref);
+            let previous = std::mem::replace(known, Assignment::of(settings, listeners));
+            previous.addresses != known.addresses || previous.served != known.served
+        });
+    }
+
+    /// Replaces only the targets of some groups. Returns false, and does nothing, if a group is new or has other settings.
+    pub(crate) fn serve_targets(&self, changed: &[Arc<wire::TargetGroup>]) -> bool {
+        let routes = self.routes();
+        let find = |told: &Arc<wire::TargetGroup>| {
+            routes.groups.get(&told.arn).filter(|it| it.has_settings_of(told))
+        };
+        let Some(groups) = changed.iter().map(find).collect::<Option<Vec<_>>>() else { return false };
+        for (group, told) in groups.into_iter().zip(changed) {
+            let removed = self.fill(group, told, &group.targets(), (&routes.zone, &routes.cookie_key));
+            self.replace(removed, || ());
+        }
+        true
+    }
+
+    /// Checks the targets of a group here although other proxies are assigned to it, or stops doing so.
+    pub(crate) fn check_unassigned(&self, group: &Group, is_checked: bool) {
+        if group.told().is_checked_elsewhere {
+            group.targets().iter().for_each(|target| self.assign(target, is_checked, true));
+        }
+    }
+
+    /// Gives a group its targets. Returns those of `previous` that it no longer has.
+    fn fill(
+        &self,
+        group: &Group,
+        told: &Arc<wire::TargetGroup>,
+        previous: &[Arc<Target>],
+        (zone, cookie_key): (&str, &[u8]),
+    ) -> Vec<Arc<Target>> {
+        let mut known: BTreeMap<SocketAddr, &Arc<Target>> =
+            previous.iter().map(|it| (it.address, it)).collect();
+        let check = told.health_check.clone().unwrap_or_default();
+        let not_healthy: BTreeSet<&String> = told.not_healthy.iter().collect();
+        let (mut targets, mut seen) = (Vec::new(), BTreeSet::new());
+        for text in &told.targets {
+            let Some(address) = text.parse::<SocketAddr>().ok().filter(|it| seen.insert(*it)) else {
+                continue;
+            };
+            let host = told.hosts.get(text).and_then(|host| host.parse().ok());
+            let old = known.get(&address).copied();
+            let same = old.filter(|old| old.check == check && old.way.host() == host);
+            let target = match same {
+                Some(same) => {
+                    known.remove(&address);
+                    Arc::clone(same)
+                }
+                None => {
+                    let way = match host {
+                        Some(host) => Way::ByHost(self.0.passage.clone(), host),
+                        None if told.is_secure => Way::Secure,
+                        None => Way::Plain,
+                    };
+                    self.begin(group, (&told.arn, address), (check.clone(), way), cookie_key)
+                }
+            };
+            target.expects_proxy_header.store(told.tells_client, Ordering::Relaxed);
+            target.set_verdict(told.has_verdicts && !not_healthy.contains(text));
+            // A verdict says nothing about a health check that was just changed.
+            self.assign(&target, !told.is_checked_elsewhere, old.is_none() || same.is_some());
+            targets.push(target);
+        }
+        group.set_targets(targets, Arc::clone(told), zone);
+        known.into_values().cloned().collect()
+    }
+
+    /// Publishes a change, and then drains the targets that it removes. A request that finds one of them gone looks at the table again.
+    fn replace(&self, removed: Vec<Arc<Target>>, publish: impl FnOnce()) {
+        let mut leaving = self.0.leaving.lock();
+        publish();
+        for target in removed {
+            target.leave();
+            leaving.push(target);
+        }
+    }
+
+    fn begin(
+        &self,
+        group: &Group,
+        (arn, address): (&str, SocketAddr),
+        check: (wire::HealthCheck, Way),
+        key: &[u8],
+    ) -> Arc<Target> {
+        let (scope, signal) = (self.0.shutdown.child(), Arc::clone(&group.signal));
+        let cookie = cookie::text(key, &[arn, &address.to_string()]);
+        let target = Arc::new(Target::new(arn, address, check, cookie, scope, signal));
+        let (swept, token) = (Arc::clone(&target), target.scope.token().clone());
+        target.scope.spawn("connection pool", OnError::Log, async move {
+            token.run_until_cancelled(swept.pool.sweep()).await;
+            swept.pool.clear();
+            Ok::<(), Infallible>(())
+        });
+        target
+    }
+
+    /// Starts or stops the health checks of a target.
+    fn assign(&self, target: &Arc<Target>, is_checked: bool, trusts_verdict: bool) {
+        let Some(token) = target.set_checked(is_checked) else { return };
+        let phase =
+            crate::millis(u32::try_from(self.0.entropy.below(target.check.interval_ms.into())).unwrap_or(0));
+        let start = Start { phase, is_established: trusts_verdict && target.healthy_since().is_some() };
+        let (checked, is_simulated) = (Arc::clone(target), self.0.is_simulated);
+        target.scope.spawn("health checks", OnError::Log, async move {
+            token.run_until_cancelled(Box::pin(check::watch(&checked, start, is_simulated))).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+}
