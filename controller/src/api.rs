@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::Route;
 use berth_model::ec2::network::Addressing;
 use berth_model::plan::Policy;
 use berth_process::clock::Clock;
@@ -27,10 +27,12 @@ use prometheus_client::registry::Registry;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
+use tower::layer::layer_fn;
 
 pub mod audit;
 pub mod auth;
 pub(crate) mod authorization;
+pub(crate) mod chain;
 pub mod dependencies;
 pub(crate) mod descriptors;
 pub mod edge;
@@ -48,9 +50,10 @@ pub(crate) mod usage;
 
 use auth::{Authenticator, NotASealingKey};
 use authorization::{Authorizer, Operations};
+use chain::Next;
 pub use dependencies::{
-    Basis, ConduitSource, Consensus, LogSource, Membership, MetricSource, ProposeError, ProxySource,
-    Reconcilers, RemoveError, UsageSource,
+    Basis, Condition, ConduitSource, Consensus, LogSource, Membership, MetricSource, ProposeError,
+    ProxySource, Reconcilers, RemoveError, UsageSource,
 };
 use edge::Edge;
 use handlers::Handlers;
@@ -222,19 +225,23 @@ impl Api {
         let routes = routes.add_service(health);
         // Some clients, including Python's, only know v1alpha.
         let routes = routes.add_service(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
-        let router = routes
-            .into_axum_router()
-            .layer(lengths::layer())
-            .layer(from_fn(trace::trace))
-            .layer(from_fn_with_state(Arc::clone(&self.authenticator), auth::host::confine))
-            .layer(from_fn_with_state(self.authorizer(operations), authorization::authorize))
-            .layer(from_fn_with_state(self.regions.clone(), region::choose))
-            .layer(from_fn_with_state((self.audit(), self.regions.clone()), audit::record))
-            .layer(from_fn_with_state((self.usage.clone(), is_throttled), usage::limit))
-            .layer(from_fn_with_state(Arc::clone(&self.authenticator), auth::authenticate))
-            .layer(from_fn_with_state(self.audit(), audit::failures))
-            .layer(from_fn_with_state((self.load.clone(), is_throttled), load::bound))
-            .layer(from_fn_with_state((self.edge.clone(), is_throttled), edge::edge));
+        let (authenticator, authorizer) = (self.authenticator(), self.authorizer(operations));
+        let (audit, regions, usage) = (self.audit(), self.regions(), self.usage());
+        let (load, edge) = (self.load.clone(), self.edge.clone());
+        let chain = layer_fn(move |route: Route| {
+            Next::to(route)
+                .behind((), trace::trace)
+                .behind(Arc::clone(&authenticator), auth::host::confine)
+                .behind(authorizer.clone(), authorization::authorize)
+                .behind(regions.clone(), region::choose)
+                .behind((audit.clone(), regions.clone()), audit::record)
+                .behind((usage.clone(), is_throttled), usage::limit)
+                .behind(Arc::clone(&authenticator), auth::authenticate)
+                .behind(audit.clone(), audit::failures)
+                .behind((load.clone(), is_throttled), load::bound)
+                .behind((edge.clone(), is_throttled), edge::edge)
+        });
+        let router = routes.into_axum_router().layer(lengths::layer()).layer(chain);
         Ok(Routes::from(router).prepare())
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::limits::PROPOSAL_BYTES;
-use crate::raft::{Answer, Consensus, Leader, Leadership, Refusal};
+use crate::raft::{Answer, Condition, Consensus, Leader, Leadership, Refusal};
 
 /// Proposes commands. Cheap to clone.
 #[derive(Clone)]
@@ -88,19 +88,22 @@ impl Proposer {
         Ok((revision, reply?))
     }
 
-    /// Proposes a command for one term; when that is over, nobody leads.
-    pub(crate) async fn propose_in(
+    /// Proposes a command once, on a condition. If that does not hold, it fails as if there were no leader.
+    pub(crate) async fn propose_if(
         &self,
-        term: u64,
+        condition: Condition,
         command: Command,
     ) -> Result<(Revision, Outcome), ProposeError> {
         let deadline = Instant::now() + self.consensus.config().propose_timeout.get();
         let envelope = self.seal(command)?;
         let leads = self.consensus.leadership().borrow().is_led_by(self.consensus.id());
-        match self.submit(leads, (envelope, Some(term)), deadline).await {
+        match self.submit(leads, (envelope, Some(condition)), deadline).await {
             Ok((revision, reply)) => Ok((revision, reply?)),
             Err(Refusal::Unknown) => Err(ProposeError::Unknown),
-            Err(Refusal::NotProposed) => Err(ProposeError::NoLeader),
+            Err(Refusal::NotProposed) => {
+                self.consensus.note_rejection();
+                Err(ProposeError::NoLeader)
+            }
             Err(Refusal::Overloaded) => Err(ProposeError::Overloaded),
         }
     }
@@ -152,10 +155,16 @@ impl Proposer {
         self.submit(leader.id == self.consensus.id(), (envelope, None), deadline).await
     }
 
-    async fn submit(&self, leads: bool, (envelope, term): (Bytes, Option<u64>), deadline: Instant) -> Answer {
+    async fn submit(
+        &self,
+        leads: bool,
+        (envelope, condition): (Bytes, Option<Condition>),
+        deadline: Instant,
+    ) -> Answer {
         let submitter = if leads { self.consensus.submitter() } else { self.consensus.forwarder() };
         let admitted = submitter.admit().ok_or(Refusal::Overloaded)?;
-        let answered = tokio::time::timeout_at(deadline, submitter.submit(envelope, term, admitted)).await;
+        let answered =
+            tokio::time::timeout_at(deadline, submitter.submit_own(envelope, condition, admitted)).await;
         answered.unwrap_or(Err(Refusal::Unknown))
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! | What | Where | Why it must survive | When it is flushed |
 //! |---|---|---|---|
-//! | **log entries** | sled, tree `log` | An entry that this controller acknowledged counts towards the majority that committed it. Losing one can lose a write that a client was told about. | before the entry is acknowledged; entries that arrive during one flush share the next |
+//! | **log entries** | sled, tree `log` | An entry that this controller acknowledged counts towards the majority that committed it. Losing one can lose a write that a client was told about. | before a follower acknowledges the entry, and before the leader commits it ([`overlap`]); entries that arrive during one flush share the next |
 //! | **vote** | sled, tree `state` | Voting twice in one term makes two leaders. | before the vote is answered |
 //! | **cut** (last purged entry) | sled, tree `state` | Without it a log that begins late looks like a log with a hole. | before the first entry is deleted |
 //! | **committed** (a hint) | sled, tree `state` | It need not: after a start the leader tells it again. With it a restarted controller replays the log before it serves. | never on its own, along with the next flush |
@@ -37,7 +37,7 @@
 //! [`consensus::Consensus`] is the handle that the rest of the controller holds. Writes come in through
 //! [`crate::proposer::Proposer`] and nowhere else, and go through [`submit`], which puts what arrives together into
 //! one log entry. Entries are applied by the [`state_machine`], which publishes views and changes to
-//! [`crate::feed::Feed`]. [`read_index`] makes reads linearizable, [`membership`] changes who takes part,
+//! [`crate::feed::Feed`]. [`read_index`] makes reads linearizable and [`basis`] writes, [`membership`] changes who takes part,
 //! [`network`] and [`service`] are the two ends of the wire between controllers.
 //!
 //! The index of a log entry is the **revision** of the state it leads to. An entry may hold several commands: all of
@@ -45,6 +45,8 @@
 
 #![allow(clippy::result_large_err, reason = "openraft's own error types are large, and rare")]
 
+mod basis;
+mod commits;
 mod compaction;
 pub mod config;
 pub mod consensus;
@@ -63,6 +65,7 @@ pub mod membership;
 mod memory;
 mod metrics;
 mod network;
+mod overlap;
 mod peers;
 mod progress;
 mod proposal;
@@ -79,7 +82,9 @@ mod submit;
 #[cfg(test)]
 pub(crate) mod tests;
 mod vote_store;
+pub(crate) mod tune;
 
+pub use basis::Condition;
 pub use config::Config;
 pub use consensus::{Consensus, Origin, Storage};
 pub use disk::DiskError;

@@ -134,19 +134,23 @@ impl api::Consensus for Store {
     }
 
     async fn basis(&self) -> Option<api::Basis> {
-        self.consensus.basis().await.map(|(view, term)| api::Basis { view, term })
+        self.consensus.basis().await.map(|(view, condition)| api::Basis { view, condition })
+    }
+
+    async fn local_basis(&self) -> Option<api::Basis> {
+        self.consensus.local_basis().await.map(|(view, condition)| api::Basis { view, condition })
     }
 
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), api::ProposeError> {
         self.proposer.propose(command).await
     }
 
-    async fn propose_in(
+    async fn propose_if(
         &self,
-        term: u64,
+        condition: api::Condition,
         command: Command,
     ) -> Result<(Revision, Outcome), api::ProposeError> {
-        self.proposer.propose_in(term, command).await
+        self.proposer.propose_if(condition, command).await
     }
 }
 

@@ -1,10 +1,12 @@
-//! Replicated writes beside etcd's: three members each, on the same disk, asked by the same clients in turns.
+//! Replicated writes beside etcd's: three members each, on the same disk, called by the same clients in alternating rounds.
 //!
-//! Berth's write is PutParameter, because it is what etcd's `put` is: a value takes the place of another under its name.
-//! Both answer once a majority has it on disk. Berth is asked as always, over TLS and with signed calls; etcd without
-//! either, as it is when nobody configures it.
+//! Berth's write is PutParameter, because it is what etcd's `put` is: a value replaces another under its name. Both respond once a
+//! quorum has synced it, and both use TLS for clients and peers. Only Berth authenticates, encrypts the value and writes an audit
+//! event. etcd 3.4 serves gRPC over TLS with a slower HTTP/2 server, so it is also measured without TLS.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -13,60 +15,88 @@ use berth_process::net::Connector;
 use berth_process::token::Signer;
 use berth_proto::ssm::v1::PutParameterRequest;
 use berth_proto::ssm::v1::parameters_client::ParametersClient;
-use berth_tests::harness::fleet::Fleet;
+use berth_tests::harness::fleet::{Fleet, Member};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{rate, report};
+use super::report;
 
 mod etcd;
 
 use etcd::Etcd;
 
-/// Clients, each of which waits for its answer before it writes again.
-const CLIENTS: [usize; 4] = [1, 16, 64, 256];
-/// They share these, which are spread over the members; a lone client is connected to the leader.
+/// Clients by their numbers. Each waits for its response before it writes again.
+const LOADS: [(&str, Range<usize>); 3] =
+    [("1 client", 0..1), ("1 client of a follower", 1..2), ("64 clients", 0..64)];
+/// The clients share these, which are spread over the members. The first is to the leader.
 const CONNECTIONS: usize = 30;
 /// What is written to. There may be 10,000 parameters.
 const NAMES: usize = 8_000;
 /// The size of a value in etcd's own measurements.
 const VALUE_BYTES: usize = 256;
-/// Each is asked this often for this long: whatever else the disk has to do comes to both.
-const TURNS: usize = 3;
-const TURN: Duration = Duration::from_secs(3);
+/// Short and alternating, so that whatever else the machine does affects all stores.
+const ROUNDS: usize = 5;
+const ROUND: Duration = Duration::from_secs(1);
+/// After a round, for the work that a store defers: Berth's audit events, and etcd's backend commit.
+const PAUSE: Duration = Duration::from_millis(300);
 
 /// A connection: writes a value under the name with this number.
 type Connection = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
-/// What is asked.
+/// What is measured.
 struct Store {
     name: &'static str,
     connections: Vec<Connection>,
+    pids: Vec<u32>,
+    /// Writes so far. The names take turns.
+    written: Arc<AtomicUsize>,
+}
+
+/// The result of one round.
+struct Round {
+    per_second: f64,
+    /// Of all members, for one write.
+    cpu_us: f64,
+    latencies: Vec<Duration>,
 }
 
 pub(crate) async fn measure() {
     let fleet = Fleet::builder().agents(0).controller_flag("--calls-per-key 1000000").start().await;
     let ca_file = fleet.ca_file();
     let dir = ca_file.parent().expect("a file is in a folder");
-    let etcd = Etcd::start(dir).await.expect("etcd runs");
-    let stores = [
-        Store { name: "etcd", connections: etcd.connections(CONNECTIONS).await.expect("etcd has a leader") },
-        Store { name: "Berth", connections: connections(&fleet).await.expect("a controller leads") },
-    ];
-    for store in &stores {
-        // Makes every name, so that from here on values take the place of others.
-        write(store, 64, None).await.expect("every name is written to");
+    let pids = (0..3).filter_map(|number| fleet.pid(Member::Controller(number))).collect();
+    let connections = connections(&fleet).await.expect("a controller leads");
+    let mut stores = vec![Store { name: "Berth", connections, pids, written: Arc::default() }];
+    let env = |name: &str, default: &str| std::env::var_os(name).and_then(|it| it.into_string().ok()).unwrap_or_else(|| default.to_owned());
+    let mut running = Vec::new();
+    for (name, has_tls) in [("etcd", true), ("etcd without TLS", false)].into_iter().take(env("T_ETCD", "2").parse().expect("n")) {
+        let etcd = Etcd::start(dir, has_tls).await.expect("etcd runs");
+        let connections = etcd.connections(CONNECTIONS).await.expect("etcd has a leader");
+        stores.push(Store { name, connections, pids: etcd.pids(), written: Arc::default() });
+        running.push(etcd);
     }
-    for clients in CLIENTS {
-        let mut took = [Vec::new(), Vec::new()];
-        for _ in 0..TURNS {
-            for (store, took) in stores.iter().zip(&mut took) {
-                took.extend(write(store, clients, Some(TURN)).await.expect("every write is answered"));
+    for store in &stores {
+        // Creates every name, so that from here on values replace others.
+        write(store, 0..64, |written| written < NAMES).await.expect("every name is written to");
+    }
+    tokio::time::sleep(PAUSE).await;
+    for variant in env("T_VARIANTS", "").split_whitespace() {
+        let first = &stores[0];
+        let store = Store { name: variant.to_owned().leak(), connections: first.connections.clone(), pids: first.pids.clone(), written: Arc::clone(&first.written) };
+        stores.push(store);
+    }
+    for (number, (load, clients)) in LOADS.into_iter().enumerate() {
+        if !env("T_LOADS", "012").contains(&number.to_string()) { continue; }
+        report("begin", load);
+        let mut rounds: Vec<Vec<Round>> = stores.iter().map(|_| Vec::new()).collect();
+        for _ in 0..env("T_ROUNDS", &ROUNDS.to_string()).parse().expect("n") {
+            for (store, rounds) in stores.iter().zip(&mut rounds) {
+                rounds.push(round(store, clients.clone()).await.expect("every write succeeds"));
             }
         }
-        for (store, took) in stores.iter().zip(took) {
-            tell(store.name, clients, took);
+        for (store, rounds) in stores.iter().zip(rounds) {
+            tell(&format!("replicated writes, {load}: {}", store.name), &rounds);
         }
     }
     fleet.finish().await;
@@ -101,37 +131,67 @@ fn name(number: usize) -> String {
     format!("/bench/{number}")
 }
 
-/// Lets clients write, each to names of its own: once to every name, or again and again for some time. How long each
-/// write took.
-async fn write(store: &Store, clients: usize, time: Option<Duration>) -> Result<Vec<Duration>> {
-    let end = time.map(|time| Instant::now() + time);
+async fn round(store: &Store, clients: Range<usize>) -> Result<Round> {
+    if let Some(path) = std::env::var_os("T_FILE") { std::fs::write(path, store.name)?; tokio::time::sleep(Duration::from_millis(60)).await; }
+    let length = std::env::var_os("T_MS").and_then(|it| it.to_str()?.parse().ok()).map_or(ROUND, Duration::from_millis);
+    let (began, cpu_before) = (Instant::now(), cpu(&store.pids)?);
+    let latencies = write(store, clients, move |_| began.elapsed() < length).await?;
+    let (count, elapsed) = (f64::from(u32::try_from(latencies.len())?), began.elapsed());
+    tokio::time::sleep(PAUSE).await;
+    let cpu_us = (cpu(&store.pids)? - cpu_before).as_secs_f64() * 1e6 / count;
+    Ok(Round { per_second: count / elapsed.as_secs_f64(), cpu_us, latencies })
+}
+
+/// Lets clients write while `goes_on` holds for the store's count of writes. Returns how long each write took.
+async fn write(
+    store: &Store,
+    clients: Range<usize>,
+    goes_on: impl Fn(usize) -> bool + Copy + Send + 'static,
+) -> Result<Vec<Duration>> {
     let mut writing = JoinSet::new();
-    for client in 0..clients {
+    for client in clients {
         let connection = Arc::clone(&store.connections[client % CONNECTIONS]);
-        let names = (client..NAMES).step_by(clients);
-        let rounds = if end.is_some() { usize::MAX } else { 1 };
+        let written = Arc::clone(&store.written);
         writing.spawn(async move {
             let mut took = Vec::new();
-            for number in std::iter::repeat_n(names, rounds).flatten() {
-                let began = Instant::now();
-                if end.is_some_and(|end| began >= end) {
-                    break;
+            loop {
+                let (number, began) = (written.fetch_add(1, Ordering::Relaxed), Instant::now());
+                if !goes_on(number) {
+                    return anyhow::Ok(took);
                 }
-                connection(number).await?;
+                connection(number % NAMES).await?;
                 took.push(began.elapsed());
             }
-            anyhow::Ok(took)
         });
     }
     let took: Result<Vec<_>> = writing.join_all().await.into_iter().collect();
     Ok(took?.into_iter().flatten().collect())
 }
 
-fn tell(store: &str, clients: usize, mut took: Vec<Duration>) {
+/// The user and system time of processes so far.
+fn cpu(pids: &[u32]) -> Result<Duration> {
+    const TICK: Duration = Duration::from_millis(10);
+    let mut ticks = 0;
+    for pid in pids {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("read a process's times")?;
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        ticks += fields.skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?;
+    }
+    Ok(TICK * ticks)
+}
+
+fn tell(what: &str, rounds: &[Round]) {
+    let sorted = |figure: fn(&Round) -> f64| {
+        let mut figures: Vec<f64> = rounds.iter().map(figure).collect();
+        figures.sort_by(f64::total_cmp);
+        figures
+    };
+    let (rates, cpu_us) = (sorted(|round| round.per_second), sorted(|round| round.cpu_us));
+    let (middle, last) = (rounds.len() / 2, rounds.len() - 1);
+    report(what, &format!("{:.0}/s ({:.0} to {:.0})", rates[middle], rates[0], rates[last]));
+    let mut took: Vec<Duration> = rounds.iter().flat_map(|round| &round.latencies).copied().collect();
     took.sort_unstable();
-    let plural = if clients == 1 { "client" } else { "clients" };
-    let what = format!("replicated writes, {clients} {plural}: {store}");
-    report(&what, &rate(took.len(), TURN * u32::try_from(TURNS).expect("a few")));
     let ms = |hundredths: usize| took[took.len() * hundredths / 100].as_secs_f64() * 1_000.0;
-    report(&format!("{what}, median and p99"), &format!("{:.1} and {:.1} ms", ms(50), ms(99)));
+    let figures = format!("{:.2} ms, {:.1} ms, {:.0} µs", ms(50), ms(99), cpu_us[middle]);
+    report("  median, p99, and the members' CPU for a write", &figures);
 }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::iam::access_key::Role;
 use berth_process::token;
@@ -40,6 +39,7 @@ use source::Source;
 pub use trail::Trail;
 
 use super::auth::Principal;
+use super::chain::Next;
 use super::edge::RequestId;
 use super::error::refused_of;
 use crate::region::{Chosen, Regions};

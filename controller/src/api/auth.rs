@@ -10,7 +10,6 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::time::Timestamp;
 use berth_process::clock::Clock;
@@ -21,6 +20,7 @@ use http::HeaderMap;
 use tonic::Status;
 
 use super::Consensus;
+use super::chain::Next;
 use super::error::{Error, Unauthenticated};
 use crate::error::Unavailable;
 use crate::keyring::Keyring;

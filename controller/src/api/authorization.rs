@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::id::Region;
@@ -48,6 +47,7 @@ pub(crate) use workload::Workload;
 use super::Consensus;
 use super::audit::record::{CallRecord, Checked, Verdict};
 use super::auth::{self, Principal};
+use super::chain::Next;
 use super::error::{Error, IntoStatus as _};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::Chosen;
@@ -66,6 +66,10 @@ pub(crate) struct Authorizer {
 /// In the extensions of a call that a Session Manager channel makes: the action by which its session was granted.
 #[derive(Clone, Debug)]
 pub(crate) struct GrantedBy(pub(crate) String);
+
+/// In the extensions of a call for which the local view has caught up with everything that was acknowledged before it.
+#[derive(Clone, Copy)]
+pub(super) struct Linearized;
 
 /// Who makes which call.
 #[derive(Clone, Copy)]
@@ -115,10 +119,11 @@ pub(super) async fn authorize(
         authorizer,
     });
     // After this the local view has every change that was acknowledged before the call, on any controller.
-    if (guard.principal.role != Role::Admin || guard.path == ASSUME_ROLE)
-        && let Err(unavailable) = guard.authorizer.consensus.linearized_view().await
-    {
-        return unavailable.into_status().into_http();
+    if guard.principal.role != Role::Admin || guard.path == ASSUME_ROLE {
+        if let Err(unavailable) = guard.authorizer.consensus.linearized_view().await {
+            return unavailable.into_status().into_http();
+        }
+        request.extensions_mut().insert(Linearized);
     }
     request.extensions_mut().insert::<Arc<dyn Authorize>>(guard.clone());
     let response = next.run(request).await;

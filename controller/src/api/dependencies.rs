@@ -15,6 +15,7 @@ use crate::error::Unavailable;
 use crate::feed::Recording;
 use crate::line::Line;
 pub use crate::proposer::ProposeError;
+pub use crate::raft::Condition;
 use crate::store::metrics::OfRegion;
 
 /// The one log that all controllers share, and the state it leads to.
@@ -29,11 +30,20 @@ pub trait Consensus: Send + Sync + 'static {
     /// What a change can be decided by without asking a majority, if there is a leader at hand.
     async fn basis(&self) -> Option<Basis>;
 
+    /// The same without asking the leader, if the local state is probably current.
+    async fn local_basis(&self) -> Option<Basis> {
+        None
+    }
+
     /// Puts a command into the log and says what became of it, and at which revision.
     async fn propose(&self, command: Command) -> Result<(Revision, Outcome), ProposeError>;
 
-    /// As [`Self::propose`], and refused as if nobody led once this term is over.
-    async fn propose_in(&self, term: u64, command: Command) -> Result<(Revision, Outcome), ProposeError>;
+    /// As [`Self::propose`], and refused as if nobody led if the condition does not hold.
+    async fn propose_if(
+        &self,
+        condition: Condition,
+        command: Command,
+    ) -> Result<(Revision, Outcome), ProposeError>;
 
     /// Starts to record the states that this controller applies. By default, the recording stays empty.
     fn record(&self) -> Recording {
@@ -51,13 +61,13 @@ pub trait Consensus: Send + Sync + 'static {
     }
 }
 
-/// What a change is decided by. Everything is in it that was acknowledged before, if what is decided is committed in its term;
+/// What a change is decided by. Everything is in it that was acknowledged before, if what is decided is committed on its condition;
 /// otherwise it may be old.
 pub struct Basis {
     /// The state.
     pub view: View,
-    /// The term of its leader.
-    pub term: u64,
+    /// What the leader checks.
+    pub condition: Condition,
 }
 
 /// The controllers of the cluster.

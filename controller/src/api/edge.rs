@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::arn::uuid;
 use berth_process::entropy::Entropy;
@@ -12,6 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use super::chain::Next;
 use super::error;
 use super::metrics::Metrics;
 

@@ -17,11 +17,12 @@ use tracing::{Span, debug};
 use super::auth::grant::Sessions;
 use super::auth::oidc::Providers;
 use super::auth::{Authenticator, Principal};
+use super::authorization::Linearized;
 use super::error::{Error, Unauthenticated};
 use super::exclusive::Exclusive;
 use super::load::Load;
 use super::transport::Transport;
-use super::{Basis, Parts, ProposeError};
+use super::{Basis, Condition, Parts, ProposeError};
 use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
 use crate::region::Chosen;
 
@@ -56,6 +57,8 @@ pub(crate) struct Shared {
 struct Caller {
     principal: Principal,
     region: Option<Region>,
+    /// Whether authorisation has brought the local view up to date.
+    is_linearized: bool,
 }
 
 /// What a handler returns.
@@ -123,7 +126,7 @@ impl Handlers {
         answer: impl FnOnce(&Q, &View) -> Result<A, ApiError>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
-        let view = self.0.linearized_view(caller.region.as_ref()).await?;
+        let view = self.0.view_for(&caller).await?;
         Ok(Response::new(answer(&request, &view).map_err(Error::from)?))
     }
 
@@ -134,7 +137,7 @@ impl Handlers {
         answer: impl FnOnce(&Q, &View, &Admission) -> Result<A, ApiError>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
-        let view = self.0.linearized_view(caller.region.as_ref()).await?;
+        let view = self.0.view_for(&caller).await?;
         let admission = self.0.admission(&caller.principal, &view, self.0.parts.entropy.u128());
         Ok(Response::new(answer(&request, &view, &admission).map_err(Error::from)?))
     }
@@ -198,7 +201,7 @@ impl Caller {
         note_cluster(cluster);
         let principal = extensions.get::<Principal>().cloned().ok_or(Unauthenticated::NoPrincipal)?;
         let region = Chosen::of(extensions).filter(|_| is_of_region).cloned();
-        Ok(Self { principal, region })
+        Ok(Self { principal, region, is_linearized: extensions.get::<Linearized>().is_some() })
     }
 }
 
@@ -208,6 +211,29 @@ impl Shared {
     /// The state of a region that has everything in it that was acknowledged before this was called.
     pub(crate) async fn linearized_view(&self, region: Option<&Region>) -> Result<View, Error> {
         Ok(self.parts.consensus.linearized_view().await?.in_region(region))
+    }
+
+    /// The same for a caller, whose key may have been authenticated by an older state.
+    async fn view_for(&self, caller: &Caller) -> Result<View, Error> {
+        let view = self.parts.consensus.linearized_view().await?;
+        caller.principal.check_not_revoked(&view)?;
+        Ok(view.in_region(caller.region.as_ref()))
+    }
+
+    /// The cheapest state to validate a write on, and the condition under which it is current, unless that is certain.
+    async fn first_view(&self, caller: &Caller) -> Option<(View, Option<Condition>)> {
+        let consensus = &self.parts.consensus;
+        if caller.is_linearized {
+            return Some((consensus.view(), None));
+        }
+        match consensus.local_basis().await {
+            Some(Basis { view, condition }) => Some((view, Some(condition))),
+            None => self.leader_view().await,
+        }
+    }
+
+    async fn leader_view(&self) -> Option<(View, Option<Condition>)> {
+        self.parts.consensus.basis().await.map(|Basis { view, condition }| (view, Some(condition)))
     }
 
     /// The time of day.
@@ -221,14 +247,16 @@ impl Shared {
         let region = caller.region.as_ref();
         let mut lost = 0;
         // Whether the leader still is one need not be asked: the log tells, if there is something to write.
-        let mut basis = self.parts.consensus.basis().await;
+        let mut basis = self.first_view(caller).await;
         loop {
-            let (view, term) = match basis.take() {
-                Some(Basis { view, term }) => (view.in_region(region), Some(term)),
-                None => (self.linearized_view(region).await?, None),
+            let (view, condition) = match basis.take() {
+                Some((view, condition)) if caller.principal.check_not_revoked(&view).is_ok() => {
+                    (view.in_region(region), condition)
+                }
+                _ => (self.view_for(caller).await?, None),
             };
             let mut admission = self.admission(&caller.principal, &view, seed);
-            let command = match (decide(&view, &mut admission), term) {
+            let command = match (decide(&view, &mut admission), condition) {
                 (Ok(Some(command)), _) => command,
                 // There is nothing by which the log could tell.
                 (_, Some(_)) => continue,
@@ -242,13 +270,16 @@ impl Shared {
             let is_contended = is_contended(&command);
             let command = view.addressed(command);
             let recording = self.parts.consensus.record();
-            let proposed = match term {
-                Some(term) => self.parts.consensus.propose_in(term, command).await,
+            let proposed = match condition {
+                Some(condition) => self.parts.consensus.propose_if(condition, command).await,
                 None => self.parts.consensus.propose(command).await,
             };
             match proposed {
-                Err(error @ (ProposeError::NoLeader | ProposeError::Overloaded)) if term.is_some() => {
+                Err(error @ (ProposeError::NoLeader | ProposeError::Overloaded)) if condition.is_some() => {
                     debug!(%error, "validating the request again and retrying the proposal");
+                    if matches!(condition, Some(Condition::Revision(_))) {
+                        basis = self.leader_view().await;
+                    }
                 }
                 Ok((_, outcome)) if started_none(&outcome, tasks) && lost < RACES_PER_CALL => {
                     lost += 1;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
+use super::chain::Next;
 use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{CONCURRENT_CALLS, OPEN_STREAMS};

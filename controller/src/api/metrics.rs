@@ -1,7 +1,7 @@
 //! What is counted of every call: how many of each method, how they ended, and how long they took.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use berth_proto::DESCRIPTOR_SET;
@@ -18,7 +18,6 @@ use tonic::Code;
 /// The counters. Clones count into the same.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
-    methods: Arc<BTreeSet<String>>,
     calls: Family<Call, Counter>,
     seconds: Family<Method, Histogram, fn() -> Histogram>,
     in_flight: Gauge,
@@ -26,13 +25,13 @@ pub(crate) struct Metrics {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Call {
-    method: String,
+    method: &'static str,
     code: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Method {
-    method: String,
+    method: &'static str,
 }
 
 /// Counts a call as in flight until it is dropped.
@@ -44,13 +43,15 @@ const BUCKETS: [f64; 8] = [0.001, 0.004, 0.016, 0.064, 0.256, 1.024, 4.096, 16.3
 /// The label of paths that are no method of the schema: a caller must not be able to make labels up.
 const OTHER: &str = "other";
 
+static METHODS: LazyLock<BTreeSet<String>> = LazyLock::new(methods);
+
 // === impl Metrics ===
 
 impl Metrics {
     /// Counts into families of this registry.
     pub(crate) fn register(registry: &mut Registry) -> Self {
+        LazyLock::force(&METHODS);
         let metrics = Self {
-            methods: Arc::new(methods()),
             calls: Family::default(),
             seconds: Family::new_with_constructor(|| Histogram::new(BUCKETS)),
             in_flight: Gauge::default(),
@@ -75,8 +76,8 @@ impl Metrics {
 
     /// The call of this path was answered.
     pub(crate) fn answered(&self, path: &str, code: Code, took: Duration) {
-        let method = self.methods.get(path).map_or(OTHER, String::as_str).to_owned();
-        let call = Call { method: method.clone(), code: format!("{code:?}") };
+        let method = METHODS.get(path).map_or(OTHER, String::as_str);
+        let call = Call { method, code: format!("{code:?}") };
         self.calls.get_or_create(&call).inc();
         self.seconds.get_or_create(&Method { method }).observe(took.as_secs_f64());
     }

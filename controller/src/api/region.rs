@@ -1,11 +1,11 @@
 //! The layer that finds out which region a call is in.
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::error::ApiError;
 use berth_process::region::METADATA;
 
+use super::chain::Next;
 use super::error::IntoStatus;
 use crate::region::{Chosen, Regions};
 

@@ -2,8 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 
-use axum::extract::Request;
-use axum::middleware::Next;
+use axum::extract::{Request, State};
 use axum::response::Response;
 use berth_model::core::error::{ApiError, Exception};
 use berth_process::telemetry;
@@ -13,6 +12,7 @@ use tonic::{Code, Status};
 use tracing::{Instrument, Span, debug, debug_span, error, field, info_span};
 
 use super::auth::Principal;
+use super::chain::Next;
 use super::edge::RequestId;
 use super::error::IntoStatus;
 
@@ -24,7 +24,7 @@ const PEERS: &str = "/berth.peer.v1.Peers/";
 const BLOBS: &str = "/berth.blob.v1.";
 
 /// The layer.
-pub(crate) async fn trace(request: Request, next: Next) -> Response {
+pub(crate) async fn trace(_: State<()>, request: Request, next: Next) -> Response {
     let span = span(&request);
     if let Some(parent) = request.headers().get(TRACEPARENT).and_then(|value| value.to_str().ok()) {
         telemetry::set_parent(&span, parent);

@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::time::Timestamp;
 use berth_process::bucket::{Bucket, Rate};
@@ -16,6 +15,7 @@ use berth_process::clock::Clock;
 use parking_lot::Mutex;
 
 use super::auth::Principal;
+use super::chain::Next;
 use super::edge::IsThrottled;
 use super::error;
 use crate::limits::{KEY_BURST_SECONDS, KEY_USE_RESOLUTION};

@@ -2,6 +2,8 @@
 //!
 //! Writes have a door of their own, [`crate::proposer::Proposer`]; who takes part is changed in [`super::membership`].
 
+mod assemble;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,9 +18,8 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
 use berth_process::net::Connector;
 use berth_process::ops::Readiness;
-use berth_process::shutdown::{OnError, Shutdown};
+use berth_process::shutdown::Shutdown;
 use berth_process::token::Signer;
-use openraft::storage::RaftLogStorage;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -26,23 +27,23 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(test)]
 use super::MemoryDisk;
-use super::directory::{self, Directory};
+use super::basis::{Condition, Lead, Optimism};
+use super::directory::Directory;
 use super::disk::Disk;
 use super::entrance::{self, Opened, Stores};
-use super::forward::Forwarder;
-use super::leadership::{self, Leadership};
-use super::network::Network;
+use super::leadership::Leadership;
 use super::peers::Peers;
-use super::read_index::{self, Index, ReadIndex, RoundError, Rounds};
+use super::read_index::{Index, ReadIndex, RoundError};
 use super::salvage::Salvage;
+#[cfg(test)]
 use super::snapshot_store::SnapshotStore;
 use super::standing;
 use super::start_error::StartError;
-use super::state_machine::StateMachine;
-use super::submit::{self, Submitter};
-use super::{Config, ControllerId, OpenRaft, TypeConfig, compaction};
+use super::submit::Submitter;
+use super::{Config, ControllerId, OpenRaft, compaction};
 use crate::budget::Space;
 use crate::feed::{self, Feed};
+use assemble::{Place, spawn_until, start_with};
 
 /// A running member of the controllers' group, or one that is about to become a member. Cheap to clone.
 #[derive(Clone)]
@@ -130,6 +131,8 @@ struct Inner {
     forwarder: Submitter,
     read_index: ReadIndex,
     change_index: ReadIndex,
+    lead: Lead,
+    optimism: Optimism,
     /// Held while who takes part is changed.
     changing_members: Mutex<()>,
     disk: Option<Arc<Disk>>,
@@ -185,7 +188,7 @@ impl Consensus {
                 let compaction = compaction::run(started.0.raft.clone(), log, log_bytes);
                 spawn_until(&started.0.stopping, &shutdown, "log-compaction", compaction);
                 entrance::check_cluster(&dir, started.view().cluster_id(), &standing.cluster_id)?;
-                let noting = standing::follow(started.0.raft.metrics(), dir, standing);
+                let noting = standing::follow(started.0.raft.server_metrics(), dir, standing);
                 spawn_until(&started.0.stopping, &shutdown, "standing", noting);
                 Ok(started)
             }
@@ -245,20 +248,36 @@ impl Consensus {
         }
     }
 
-    /// A view to decide a change by, and the term in which the change may be written. A leader that was replaced may not have
-    /// heard of it: then no entry of that term is committed any more, and one that is shows that nothing was missing here.
+    /// A view to validate a write on, and the condition for its command; see [`super::basis`]. On a follower this asks the leader.
     /// Nothing when there is no leader at hand.
-    pub async fn basis(&self) -> Option<(View, u64)> {
+    pub async fn basis(&self) -> Option<(View, Condition)> {
         let deadline = Instant::now() + self.config().read_timeout.get();
-        let index = self.change_index().await?;
-        let reached = self.0.feed.wait_for_revision(index.revision);
+        let (revision, term) = match self.0.lead.committed() {
+            Some(own) => own,
+            None => self.0.change_index.get().await.ok().and_then(|it| Some((it.revision, it.term?)))?,
+        };
+        let reached = self.0.feed.wait_for_revision(revision);
         let view = tokio::time::timeout_at(deadline, reached).await.ok()?.ok()?;
-        Some((view, index.term?))
+        Some((view, Condition::Term(term)))
     }
 
-    /// The revision of such a view.
+    /// The same without asking, on a follower whose view is probably current.
+    pub async fn local_basis(&self) -> Option<(View, Condition)> {
+        let view = self.view();
+        let condition = Condition::Revision(view.revision());
+        self.0.optimism.trusts(&view).await.then_some((view, condition))
+    }
+
+    /// A command's condition did not hold.
+    pub(crate) fn note_rejection(&self) {
+        self.0.optimism.note_rejection();
+    }
+
+    /// The revision and the term of a follower's basis.
     pub(super) async fn change_index(&self) -> Option<Index> {
-        self.0.change_index.get().await.ok()
+        let (revision, term) = self.0.lead.committed()?;
+        self.0.lead.commits.expedite(revision);
+        Some(Index { revision, term: Some(term) })
     }
 
     /// The revision that a read which begins now has to wait for.
@@ -363,112 +382,4 @@ impl Consensus {
     pub(super) fn is_reachable(&self, id: ControllerId) -> bool {
         self.0.peers.is_heard(id)
     }
-}
-
-/// Who a controller is when it starts.
-struct Place {
-    id: ControllerId,
-    peers: Peers,
-    generation: u64,
-    joining: Option<Vec<String>>,
-    disk: Option<Arc<Disk>>,
-}
-
-async fn start_with<L: RaftLogStorage<TypeConfig>>(
-    setup: Setup,
-    place: Place,
-    log: L,
-    (snapshots, newest): (SnapshotStore, Option<(super::SnapshotMeta, berth_model::state::State)>),
-) -> Result<Consensus, StartError> {
-    let Setup { address, config, clock, entropy, peer_key, origin, shutdown, .. } = setup;
-    let Place { id, peers, generation, joining, disk } = place;
-    let stopping = CancellationToken::new();
-    let (publisher, feed) = feed::channel();
-    let network = Network::new(id, peers.clone(), entropy.clone());
-    let state_machine = StateMachine::new(id, snapshots, newest, publisher);
-    let openraft_config =
-        config.to_openraft(&entropy).validate().map_err(|error| StartError::Raft(error.to_string()))?;
-    let raft = OpenRaft::new(id, Arc::new(openraft_config), network, log, state_machine).await;
-    let raft = raft.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
-
-    let (leading, leadership) = watch::channel(Leadership::default());
-    let (listing, directory) = watch::channel(Directory::default());
-    let admission = submit::admission();
-    let (submitter, submissions) = submit::channel(Arc::clone(&admission));
-    let (forwarder, forwarded) = submit::channel(admission);
-    let (read_index, waiters) = read_index::channel();
-    let (change_index, changing) = read_index::channel();
-    let forwarding = Forwarder {
-        id,
-        peers: peers.clone(),
-        leadership: leadership.clone(),
-        timeout: config.propose_timeout.get(),
-    };
-    let rounds = Rounds {
-        is_for_changes: false,
-        id,
-        raft: raft.clone(),
-        peers: peers.clone(),
-        leadership: leadership.clone(),
-        timeout: config.silence_max(),
-        // A few heartbeats.
-        silence_max: config.heartbeat.get() * 3,
-    };
-    shutdown.spawn(
-        "leadership",
-        OnError::Shutdown,
-        leadership::follow(raft.metrics(), leading, config.clone(), stopping.clone()),
-    );
-    spawn_until(&stopping, &shutdown, "directory", directory::follow(raft.metrics(), listing));
-    spawn_until(&stopping, &shutdown, "proposals", submit::run(raft.clone(), submissions));
-    spawn_until(&stopping, &shutdown, "forwarded-proposals", forwarding.run(forwarded));
-    let changes = Rounds { is_for_changes: true, ..rounds.clone() };
-    spawn_until(&stopping, &shutdown, "change-rounds", changes.run(changing));
-    spawn_until(&stopping, &shutdown, "read-rounds", rounds.run(waiters));
-    let consensus = Consensus(Arc::new(Inner {
-        id,
-        address,
-        config,
-        steady: Steady::new(clock.clone()),
-        clock,
-        entropy,
-        peer_key,
-        raft,
-        feed,
-        peers,
-        leadership,
-        directory,
-        submitter,
-        forwarder,
-        read_index,
-        change_index,
-        changing_members: Mutex::new(()),
-        disk,
-        generation: AtomicU64::new(generation),
-        seeds: origin.seeds,
-        joining,
-        stopping: stopping.clone(),
-        ending: shutdown.token().clone(),
-    }));
-    spawn_until(&stopping, &shutdown, "membership-changes", consensus.clone().finish_changes());
-    spawn_until(&stopping, &shutdown, "level", consensus.clone().raise_level());
-    let (touch, token) = (consensus.clone().keep_in_touch(), stopping);
-    shutdown.spawn("greetings", OnError::Shutdown, async move {
-        token.run_until_cancelled_owned(touch).await.unwrap_or(Ok(()))
-    });
-    Ok(consensus)
-}
-
-/// A task that ends when consensus stops. Whoever waits for it then learns that it is gone.
-fn spawn_until<T>(
-    stopping: &CancellationToken,
-    shutdown: &Shutdown,
-    name: &'static str,
-    task: impl Future<Output = T> + Send + 'static,
-) {
-    let stopping = stopping.clone();
-    shutdown.spawn(name, OnError::Shutdown, async move {
-        stopping.run_until_cancelled_owned(task).await;
-        Ok::<(), StartError>(())
-    });
 }

@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use openraft::{BasicNode, RaftMetrics};
 use tokio::sync::watch;
 
-use super::ControllerId;
+use super::leadership::ServerMetrics;
 
 /// Addresses of the controllers that take part, as `host:port`, in the order of their ids.
 pub type Directory = Arc<[String]>;
 
 /// Keeps `directory` up to date until openraft ends.
-pub(super) async fn follow(
-    mut metrics: watch::Receiver<RaftMetrics<ControllerId, BasicNode>>,
-    directory: watch::Sender<Directory>,
-) {
+pub(super) async fn follow(mut metrics: watch::Receiver<ServerMetrics>, directory: watch::Sender<Directory>) {
     loop {
         {
             let metrics = metrics.borrow_and_update();

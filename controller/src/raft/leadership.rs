@@ -2,6 +2,7 @@
 
 use berth_process::telemetry::chain;
 use openraft::error::Fatal;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -38,29 +39,45 @@ pub struct Stopped(#[source] Fatal<ControllerId>);
 
 pub(super) type Metrics = RaftMetrics<ControllerId, BasicNode>;
 
+/// The part of them that does not change with every entry.
+pub(super) type ServerMetrics = RaftServerMetrics<ControllerId, BasicNode>;
+
 /// Keeps `leadership` up to date until openraft ends.
 pub(super) async fn follow(
-    mut metrics: watch::Receiver<Metrics>,
+    (mut metrics, mut server): (watch::Receiver<Metrics>, watch::Receiver<ServerMetrics>),
     leadership: watch::Sender<Leadership>,
     config: Config,
     stopping: CancellationToken,
 ) -> Result<(), Stopped> {
     loop {
-        let (now, running) = {
+        let (now, running, is_steady) = {
             let metrics = metrics.borrow_and_update();
-            (observe(&metrics, &config), metrics.running_state.clone())
+            let now = observe(&metrics, &config);
+            let is_steady = (now.is_leader || metrics.state != ServerState::Leader)
+                && agree(&metrics, &server.borrow_and_update());
+            (now, metrics.running_state.clone(), is_steady)
         };
         if let Err(fatal) = running {
             leadership.send_replace(Leadership { term: now.term, ..Leadership::default() });
             return ended(fatal);
         }
         leadership.send_if_modified(|before| update(before, now.clone()));
+        if is_steady {
+            // The metrics change several times for each write. Only a quorum's silence does not show in the server's.
+            let _ = tokio::time::timeout(config.heartbeat.get(), server.changed()).await;
+        }
         // Cancel-safe; an error means that openraft is gone. It says so before it goes, unless it panicked.
         if metrics.changed().await.is_err() {
             leadership.send_replace(Leadership { term: now.term, ..Leadership::default() });
             return if stopping.is_cancelled() { Ok(()) } else { ended(Fatal::Panicked) };
         }
     }
+}
+
+/// openraft publishes the server's metrics first, so the others may be older.
+fn agree(metrics: &Metrics, server: &ServerMetrics) -> bool {
+    (metrics.vote, metrics.state, metrics.current_leader, metrics.membership_config.log_id())
+        == (server.vote, server.state, server.current_leader, server.membership_config.log_id())
 }
 
 fn ended(fatal: Fatal<ControllerId>) -> Result<(), Stopped> {

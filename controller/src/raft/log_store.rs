@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::disk::{Disk, DiskError};
+use super::overlap::{Log, Syncing};
 use super::storage_error::storage_error;
 use super::vote_store::VoteStore;
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
@@ -131,6 +132,20 @@ impl LogStore {
         Ok(entries(found))
     }
 
+    /// Makes entries readable, and returns the change that stores them.
+    fn push(&self, entries: Vec<Entry>) -> Change {
+        let write = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
+        let encoded: Vec<Encoded> = entries.iter().map(stored::encode).collect();
+        let mut tail = self.tail.lock();
+        for (entry, encoded) in entries.into_iter().zip(&encoded) {
+            if let EntryPayload::Normal(proposal) = &entry.payload {
+                proposal.accept();
+            }
+            tail.push(entry, encoded.bytes.len(), write);
+        }
+        Change::Append { entries: encoded, write }
+    }
+
     /// The id of the entry before `index`.
     fn log_id_before(&self, index: u64) -> Result<Option<LogId>, DiskError> {
         let Some(before) = index.checked_sub(1) else { return Ok(None) };
@@ -142,6 +157,12 @@ impl LogStore {
             Some(log_id) => Ok(Some(log_id)),
             None => read_log_id(&self.log, before),
         }
+    }
+}
+
+impl Log for LogStore {
+    fn start_append(&mut self, entries: Vec<Entry>) -> Syncing {
+        self.writer.start(self.push(entries))
     }
 }
 
@@ -197,19 +218,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let write = self.writes.fetch_add(1, Ordering::SeqCst) + 1;
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let encoded: Vec<Encoded> = entries.iter().map(stored::encode).collect();
-        {
-            let mut tail = self.tail.lock();
-            for (entry, encoded) in entries.into_iter().zip(&encoded) {
-                if let EntryPayload::Normal(proposal) = &entry.payload {
-                    proposal.accept();
-                }
-                tail.push(entry, encoded.bytes.len(), write);
-            }
-        }
-        self.writer.append(Change::Append { entries: encoded, write }, callback);
+        self.writer.append(self.push(entries.into_iter().collect()), callback);
         Ok(())
     }
 

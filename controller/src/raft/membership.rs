@@ -13,7 +13,7 @@ use berth_model::level;
 use berth_process::backoff::Backoff;
 use berth_proto::peer::v1 as proto;
 use openraft::error::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
-use openraft::{BasicNode, ChangeMembers, Membership, RaftMetrics, ServerState};
+use openraft::{BasicNode, ChangeMembers, Membership, ServerState};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -270,8 +270,8 @@ impl Consensus {
 
     /// Finishes a change of members that a leader began before this one: until then two majorities are needed. On the leader.
     pub(super) async fn finish_changes(self) {
-        let mut metrics = self.raft().metrics();
-        let is_begun = |metrics: &RaftMetrics<ControllerId, BasicNode>| {
+        let mut metrics = self.raft().server_metrics();
+        let is_begun = |metrics: &super::leadership::ServerMetrics| {
             metrics.state == ServerState::Leader
                 && metrics.membership_config.membership().get_joint_config().len() > 1
         };
@@ -279,7 +279,7 @@ impl Consensus {
         while metrics.wait_for(is_begun).await.is_ok() {
             // Whoever began it here is at it.
             let _alone = self.changing_members().lock().await;
-            if is_begun(&self.raft().metrics().borrow()) {
+            if is_begun(&metrics.borrow()) {
                 let finished = self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;
                 debug!(?finished, "finishing an interrupted membership change");
             }

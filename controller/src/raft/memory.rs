@@ -1,17 +1,20 @@
 //! A log that is kept in memory, for simulated controllers. It "survives" as long as somebody holds the
 //! [`MemoryDisk`]: a simulated crash drops the controller and keeps the disk.
 //!
-//! Everything is durable at once and no thread is involved, so a simulated run depends on its seed alone.
+//! A sync may take time, and a power failure loses what was not synced. No thread is involved, so a simulated run depends on its seed alone.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
+use super::overlap::{self, Syncing};
 use super::snapshot_store::InMemory;
 use super::{ControllerId, Entry, LogId, StorageError, TypeConfig, Vote};
 
@@ -20,6 +23,10 @@ use super::{ControllerId, Entry, LogId, StorageError, TypeConfig, Vote};
 pub struct MemoryDisk {
     log: Arc<Mutex<Log>>,
     pub(super) snapshot: Arc<Mutex<Option<InMemory>>>,
+    /// Draws the duration of a sync. Without it everything is durable at once.
+    latency: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
+    /// A planted bug: a leader's append is reported as synced before it is.
+    lies: bool,
 }
 
 #[derive(Default)]
@@ -29,14 +36,86 @@ struct Log {
     vote: Option<Vote>,
     committed: Option<LogId>,
     cut: Option<LogId>,
+    /// The newest entry, and the commit hint, that a power failure leaves.
+    synced: (Option<u64>, Option<LogId>),
 }
 
 // === impl MemoryDisk ===
 
 impl MemoryDisk {
+    /// A disk whose syncs take time.
+    pub(super) fn slow(latency: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        Self { latency: Some(Arc::new(latency)), ..Self::default() }
+    }
+
+    /// The same disk, on which a leader does not wait for its syncs.
+    pub(super) fn lying(self) -> Self {
+        Self { lies: true, ..self }
+    }
+
+    /// The newest entry that is durable.
+    pub(super) fn synced(&self) -> Option<u64> {
+        self.log.lock().synced.0
+    }
+
+    /// Whether a power failure would lose an entry now.
+    pub(super) fn is_syncing(&self) -> bool {
+        let log = self.log.lock();
+        log.last() > log.synced.0
+    }
+
+    /// Drops what is not synced. Its controller must have been stopped.
+    pub(super) fn lose_power(&self) {
+        let mut log = self.log.lock();
+        let (last, committed) = log.synced;
+        log.entries.retain(|index, _| Some(*index) <= last);
+        log.committed = committed;
+    }
+
+    /// Adds entries, and returns their sync.
+    fn write(&self, entries: Vec<Entry>) -> impl Future<Output = ()> + Send + use<> {
+        let mut log = self.log.lock();
+        for entry in entries {
+            if let EntryPayload::Normal(proposal) = &entry.payload {
+                proposal.accept();
+            }
+            log.entries.insert(entry.log_id.index, entry);
+        }
+        let (disk, written) = (self.clone(), (log.last(), log.committed));
+        async move {
+            if let Some(latency) = &disk.latency {
+                tokio::time::sleep(latency()).await;
+            }
+            let mut log = disk.log.lock();
+            log.synced = log.synced.max((written.0.min(log.last()), written.1));
+        }
+    }
+
     /// The id kept here; `draw` makes it at the first start.
     pub(super) fn id(&self, draw: impl FnOnce() -> ControllerId) -> ControllerId {
         *self.log.lock().id.get_or_insert_with(draw)
+    }
+}
+
+impl Log {
+    fn last(&self) -> Option<u64> {
+        self.entries.keys().next_back().copied().or_else(|| self.cut.map(|cut| cut.index))
+    }
+}
+
+impl overlap::Log for MemoryDisk {
+    fn start_append(&mut self, entries: Vec<Entry>) -> Syncing {
+        let (sync, (done, syncing)) = (self.write(entries), oneshot::channel());
+        let done = if self.lies { done.send(Ok(())).err().and(None) } else { Some(done) };
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "it stands for the disk, and a simulated crash ends it"
+        )]
+        tokio::spawn(async move {
+            sync.await;
+            drop(done.map(|done| done.send(Ok(()))));
+        });
+        syncing
     }
 }
 
@@ -91,19 +170,16 @@ impl RaftLogStorage<TypeConfig> for MemoryDisk {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut log = self.log.lock();
-        for entry in entries {
-            if let EntryPayload::Normal(proposal) = &entry.payload {
-                proposal.accept();
-            }
-            log.entries.insert(entry.log_id.index, entry);
-        }
+        let sync = self.write(entries.into_iter().collect());
+        sync.await;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.log.lock().entries.split_off(&log_id.index);
+        let mut log = self.log.lock();
+        log.entries.split_off(&log_id.index);
+        log.synced.0 = log.synced.0.min(log.last());
         Ok(())
     }
 
@@ -111,6 +187,7 @@ impl RaftLogStorage<TypeConfig> for MemoryDisk {
         let mut log = self.log.lock();
         log.cut = Some(log_id);
         log.entries = log.entries.split_off(&(log_id.index + 1));
+        log.synced.0 = log.synced.0.max(Some(log_id.index));
         Ok(())
     }
 }

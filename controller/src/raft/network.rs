@@ -25,10 +25,12 @@ use openraft::{AnyError, BasicNode};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use super::commits::Commits;
 use super::peers::{PeerClient, Peers, request_for};
-use super::{ControllerId, SnapshotMeta, TypeConfig, Vote};
+use super::{ControllerId, LogId, SnapshotMeta, TypeConfig, Vote};
 use exchange::Exchange;
 use pending::{Call, Entries, Pending};
 
@@ -37,6 +39,7 @@ pub(super) struct Network {
     id: ControllerId,
     peers: Peers,
     entropy: Entropy,
+    commits: Commits,
     exchanges: BTreeMap<ControllerId, Exchange>,
 }
 
@@ -48,7 +51,12 @@ pub(super) struct Connection {
     known: String,
     peers: Peers,
     entropy: Entropy,
+    commits: Commits,
     exchange: Exchange,
+    /// The commit index of the last message.
+    announced: Option<LogId>,
+    /// Whether the last message had entries, and was accepted. Never so on the connection of a read's confirmation.
+    has_replicated: bool,
     /// Behind a lock only because openraft shares connections between threads; nobody ever waits for it.
     pending: Mutex<Option<Pending>>,
 }
@@ -75,8 +83,8 @@ const BACKOFF_CAP: Duration = Duration::from_millis(400);
 // === impl Network ===
 
 impl Network {
-    pub(super) fn new(id: ControllerId, peers: Peers, entropy: Entropy) -> Self {
-        Self { id, peers, entropy, exchanges: BTreeMap::new() }
+    pub(super) fn new(id: ControllerId, peers: Peers, entropy: Entropy, commits: Commits) -> Self {
+        Self { id, peers, entropy, commits, exchanges: BTreeMap::new() }
     }
 }
 
@@ -91,6 +99,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peers: self.peers.clone(),
             entropy: self.entropy.clone(),
             exchange: self.exchanges.entry(target).or_default().clone(),
+            commits: self.commits.clone(),
+            announced: None,
+            has_replicated: false,
             pending: Mutex::default(),
         }
     }
@@ -104,7 +115,23 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<ControllerId>, Failure<openraft::error::Infallible>> {
-        let limit = patience(option.hard_ttl());
+        let (timeout, began) = (patience(option.hard_ttl()), Instant::now());
+        let is_notice = request.entries.is_empty() && request.leader_commit > self.announced;
+        if std::mem::take(&mut self.has_replicated)
+            && is_notice && super::tune::tune("n", 1) == 1
+            && self.commits.is_notice_redundant(request.prev_log_id, self.announced).await
+        {
+            // The follower has just acknowledged this very log.
+            return Ok(AppendEntriesResponse::Success);
+        }
+        let permit = self.commits.permit(&request.vote, request.leader_commit);
+        if tokio::time::timeout_at(began + timeout, permit).await.is_err() {
+            // This controller's disk is late, not the follower.
+            let action = RPCTypes::AppendEntries;
+            return Err(RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout }));
+        }
+        self.announced = request.leader_commit;
+        let limit = timeout.saturating_sub(began.elapsed());
         let Some(asked) = Entries::of(&request) else {
             let answered = tokio::time::timeout(limit, self.call(&request)).await.ok();
             return self.read(RPCTypes::AppendEntries, limit, answered);
@@ -120,7 +147,9 @@ impl RaftNetwork<TypeConfig> for Connection {
             *self.pending.get_mut() = Some(pending);
         }
         let answer = self.read(RPCTypes::AppendEntries, limit, answered)?;
-        Ok(sent.answer(answer, &asked))
+        let answer = sent.answer(answer, &asked);
+        self.has_replicated = answer == AppendEntriesResponse::Success;
+        Ok(answer)
     }
 
     async fn vote(

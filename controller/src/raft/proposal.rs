@@ -15,6 +15,9 @@ pub(crate) struct Proposal {
     envelopes: Arc<[Bytes]>,
     #[serde(skip)]
     accepted: Accepted,
+    /// Whether a follower waits for one of its commands. Only the leader knows.
+    #[serde(skip)]
+    is_forwarded: bool,
 }
 
 /// Whether the leader's log took a proposal. It travels with the proposal in memory and is left behind on disk and on
@@ -31,7 +34,17 @@ pub(crate) struct Replies(pub(crate) Vec<Reply>);
 impl Proposal {
     /// A proposal of these envelopes.
     pub(crate) fn new(envelopes: impl Into<Arc<[Bytes]>>) -> Self {
-        Self { envelopes: envelopes.into(), accepted: Accepted::default() }
+        Self { envelopes: envelopes.into(), accepted: Accepted::default(), is_forwarded: false }
+    }
+
+    /// The same, with a command that a follower waits for.
+    pub(crate) fn forwarded(self) -> Self {
+        Self { is_forwarded: true, ..self }
+    }
+
+    /// Whether a follower waits for one of its commands.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.is_forwarded
     }
 
     /// The encoded envelopes.

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use berth_model::core::id::Revision;
 use berth_proto::peer::v1::{ReadIndexRequest, ReadIndexResponse};
+use openraft::Raft;
 use openraft::error::RaftError;
-use openraft::{Raft, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::TypeConfig;
+use super::basis::Lead;
 use super::leadership::Leadership;
 use super::peers::{Peers, request_for};
-use super::{ControllerId, TypeConfig};
 use crate::limits::READS_IN_FLIGHT;
 
 /// Where reads wait. Clones wait in the same place.
@@ -55,14 +56,12 @@ pub(super) type Waiter = oneshot::Sender<Result<Index, RoundError>>;
 pub(super) struct Rounds {
     /// Whether they serve changes rather than reads.
     pub(super) is_for_changes: bool,
-    pub(super) id: ControllerId,
+    pub(super) lead: Lead,
     pub(super) raft: Raft<TypeConfig>,
     pub(super) peers: Peers,
     pub(super) leadership: watch::Receiver<Leadership>,
     /// How long the leader may take to answer.
     pub(super) timeout: Duration,
-    /// How long ago a majority may have answered a leader that does not ask it for a change.
-    pub(super) silence_max: Duration,
 }
 
 /// The place to wait, and what its task works on.
@@ -92,6 +91,7 @@ impl Rounds {
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
         let mut waiting = Vec::new();
         while waiters.recv_many(&mut waiting, READS_IN_FLIGHT).await > 0 {
+            if super::tune::tune("r", 0) == 1 { tokio::task::yield_now().await; while let Ok(more) = waiters.try_recv() { waiting.push(more); } }
             let index = self.round().await;
             for waiter in waiting.drain(..) {
                 // Who does not wait any more needs no answer.
@@ -102,8 +102,8 @@ impl Rounds {
 
     async fn round(&self) -> Result<Index, RoundError> {
         let leader = self.leadership.borrow().leader.clone().ok_or(RoundError::NoLeader)?;
-        if leader.id == self.id {
-            return if self.is_for_changes { self.own().await } else { self.confirm().await };
+        if leader.id == self.lead.id {
+            return if self.is_for_changes { self.own() } else { self.confirm().await };
         }
         let mut client = self.peers.client(&leader.address);
         let request = ReadIndexRequest { is_for_change: self.is_for_changes };
@@ -115,21 +115,10 @@ impl Rounds {
         Ok(Index { revision: index, term: Some(term).filter(|term| *term != 0) })
     }
 
-    /// What this controller knows as the leader of its term, if a majority answered it just now: without one nobody would
-    /// learn what becomes of the change.
-    async fn own(&self) -> Result<Index, RoundError> {
-        let silence = self.raft.metrics().borrow().millis_since_quorum_ack;
-        if silence.is_some_and(|silence| Duration::from_millis(silence) > self.silence_max) {
-            return Err(RoundError::NoLeader);
-        }
-        let state = self.raft.with_raft_state(|state| {
-            let term = state.vote_ref().leader_id.term;
-            // Otherwise there may be more that was committed before.
-            let committed = state.committed.filter(|committed| committed.leader_id.term == term)?;
-            let leads = state.server_state == ServerState::Leader;
-            leads.then_some(Index { revision: committed.index, term: Some(term) })
-        });
-        state.await.map_err(|_fatal| RoundError::Stopping)?.ok_or(RoundError::NoLeader)
+    /// What this controller knows as the leader of its term.
+    fn own(&self) -> Result<Index, RoundError> {
+        let (revision, term) = self.lead.committed().ok_or(RoundError::NoLeader)?;
+        Ok(Index { revision, term: Some(term) })
     }
 
     /// Asks a majority whether this controller still leads.

@@ -7,13 +7,14 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use openraft::{BasicNode, RaftMetrics};
+use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::warn;
 
 use super::ControllerId;
 use super::disk::sync_dir;
+use super::leadership::ServerMetrics;
 
 /// The contents of the file. Members are only ever added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +78,7 @@ impl Standing {
 
 /// Keeps the file up to date until openraft ends.
 pub(super) async fn follow(
-    mut metrics: watch::Receiver<RaftMetrics<ControllerId, BasicNode>>,
+    mut metrics: watch::Receiver<ServerMetrics>,
     data_dir: PathBuf,
     mut standing: Standing,
 ) {

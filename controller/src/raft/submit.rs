@@ -1,6 +1,6 @@
 //! From proposals to log entries, on the leader.
 //!
-//! openraft puts one entry on disk at a time and waits for it. So what arrives while entries are on their way is
+//! An entry costs far more than a command in it. So what arrives while entries are on their way is
 //! put together into the next one: a lone command goes at once, and the busier it gets the more commands share one
 //! sync of each disk. The order of arrival is the order in the entry.
 //!
@@ -13,12 +13,13 @@ use berth_model::core::id::Revision;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use openraft::{Raft, ServerState};
+use openraft::Raft;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tracing::debug;
 
 use super::TypeConfig;
+use super::basis::{Condition, Lead};
 use super::proposal::Proposal;
 use crate::limits::{ENTRIES_IN_FLIGHT, ENTRY_BYTES, ENTRY_COMMANDS, PROPOSALS_IN_FLIGHT};
 
@@ -32,8 +33,9 @@ pub(crate) struct Submitter {
 /// What was proposed and how to say what became of it.
 pub(super) struct Submission {
     envelope: Bytes,
-    /// The only term for which it is meant.
-    term: Option<u64>,
+    condition: Option<Condition>,
+    /// Whether a follower waits for it.
+    is_forwarded: bool,
     answer: oneshot::Sender<Answer>,
     /// Given back when the outcome is known, however long that takes and whether or not anybody still waits.
     _admitted: Admitted,
@@ -84,8 +86,8 @@ pub(super) fn channel(admission: Arc<Semaphore>) -> (Submitter, Submissions) {
 }
 
 /// Makes entries of what is submitted until the last [`Submitter`] is gone.
-pub(super) async fn run(raft: Raft<TypeConfig>, submissions: Submissions) {
-    pump(submissions, ENTRIES, |batch| write(raft.clone(), batch)).await;
+pub(super) async fn run(raft: Raft<TypeConfig>, lead: Lead, submissions: Submissions) {
+    pump(submissions, ENTRIES, |batch| write(&raft, &lead, batch)).await;
 }
 
 /// Puts together what waits and sends it on, a bounded number of batches at a time.
@@ -101,8 +103,9 @@ where
             // Cancel-safe: a future that is not ready stays in the set.
             Some(()) = in_flight.next() => {}
             // Cancel-safe: nothing is taken unless it is returned.
-            first = next(&mut carried, &mut submissions), if in_flight.len() < bounds.in_flight => match first {
+            first = next(&mut carried, &mut submissions), if in_flight.len() < super::tune::tune(if bounds.commands == ENTRY_COMMANDS { "e" } else { "f" }, bounds.in_flight) => match first {
                 Some(first) => {
+ if super::tune::tune("y", 0) == 1 { tokio::task::yield_now().await; }
                     let (batch, beyond) = gather(first, &mut submissions, bounds.commands);
                     carried = beyond;
                     in_flight.push(send(batch));
@@ -145,19 +148,15 @@ fn gather(
 }
 
 /// Writes one entry and answers those whose commands are in it.
-async fn write(raft: Raft<TypeConfig>, mut batch: Vec<Submission>) {
+async fn write(raft: &Raft<TypeConfig>, lead: &Lead, mut batch: Vec<Submission>) {
     // Nothing may be waited for between this and the call: openraft takes it before it can lose a term and win another.
-    let leads_in = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow();
-        (metrics.state == ServerState::Leader).then_some(metrics.current_term)
-    };
-    let is_outdated = |submission: &mut Submission| submission.term.is_some() && submission.term != leads_in;
+    let is_outdated = |submission: &mut Submission| submission.condition.is_some_and(|it| !lead.accepts(it));
     refuse_all(batch.extract_if(.., is_outdated).collect(), Refusal::NotProposed);
     if batch.is_empty() {
         return;
     }
     let proposal = Proposal::new(envelopes(&batch));
+    let proposal = if batch.iter().any(|it| it.is_forwarded) { proposal.forwarded() } else { proposal };
     let accepted = proposal.accepted();
     match raft.client_write(proposal).await {
         Ok(written) => {
@@ -177,9 +176,9 @@ pub(super) fn envelopes(batch: &[Submission]) -> Vec<Bytes> {
     batch.iter().map(|submission| submission.envelope.clone()).collect()
 }
 
-/// The terms for which a batch is meant; 0: any.
+/// The conditions of a batch as they are forwarded; 0: none.
 pub(super) fn terms(batch: &[Submission]) -> Vec<u64> {
-    batch.iter().map(|submission| submission.term.unwrap_or_default()).collect()
+    batch.iter().map(|submission| submission.condition.map_or(0, Condition::to_wire)).collect()
 }
 
 /// Answers in the order of the batch. Who is left without an answer learns that the outcome is unknown.
@@ -208,10 +207,30 @@ impl Submitter {
         PROPOSALS_IN_FLIGHT.saturating_sub(self.admission.available_permits())
     }
 
-    /// Proposes a command, on a leader perhaps for one term only. Dropping the future leaves the outcome unknown.
-    pub(crate) async fn submit(&self, envelope: Bytes, term: Option<u64>, admitted: Admitted) -> Answer {
+    /// Proposes a command that a follower has forwarded, with its condition as it came. Dropping the future leaves the outcome unknown.
+    pub(super) async fn submit(&self, envelope: Bytes, condition: Option<u64>, admitted: Admitted) -> Answer {
+        self.send(envelope, condition.map(Condition::from_wire), true, admitted).await
+    }
+
+    /// The same for a command of this controller.
+    pub(crate) async fn submit_own(
+        &self,
+        envelope: Bytes,
+        condition: Option<Condition>,
+        admitted: Admitted,
+    ) -> Answer {
+        self.send(envelope, condition, false, admitted).await
+    }
+
+    async fn send(
+        &self,
+        envelope: Bytes,
+        condition: Option<Condition>,
+        is_forwarded: bool,
+        admitted: Admitted,
+    ) -> Answer {
         let (answer, answered) = oneshot::channel();
-        let submission = Submission { envelope, term, answer, _admitted: admitted };
+        let submission = Submission { envelope, condition, is_forwarded, answer, _admitted: admitted };
         self.submissions.send(submission).map_err(|_stopped| Refusal::NotProposed)?;
         // The task answers everything it takes; if it is gone, whether it took this one is not known.
         answered.await.unwrap_or(Err(Refusal::Unknown))
@@ -228,7 +247,7 @@ mod tests {
         let envelope = vec![0; bytes].into();
         submitter
             .submissions
-            .send(Submission { envelope, term: None, answer, _admitted: admitted })
+            .send(Submission { envelope, condition: None, is_forwarded: false, answer, _admitted: admitted })
             .ok()
             .unwrap();
         answered

@@ -134,7 +134,7 @@ fn reseal(state: &mut State, value: &Resealed) {
         SealedIn::Parameter(name) => {
             let versions =
                 state.parameters.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
-            versions.for_each(|version| replace(&mut version.sealed_value));
+            versions.for_each(|version| replace(&mut Arc::make_mut(version).sealed_value));
         }
         SealedIn::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
         SealedIn::Certificate(id) => {

@@ -16,7 +16,7 @@ pub(crate) fn put_parameter(context: &mut Context<'_>, put: &PutParameter) -> Re
     match context.state.parameters.get_mut(&put.name) {
         Some(known) => Arc::make_mut(known).push(put.version.clone()),
         None => {
-            let (name, versions) = (put.name.clone(), vec![put.version.clone()]);
+            let (name, versions) = (put.name.clone(), vec![Arc::new(put.version.clone())]);
             let parameter = Parameter { name, versions, tags: put.tags.clone() };
             context.state.parameters.insert(put.name.clone(), Arc::new(parameter));
         }

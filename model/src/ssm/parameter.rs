@@ -3,6 +3,7 @@
 //! A value is sealed by whoever proposes it, whatever its type: the state never holds one in the clear.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -54,8 +55,9 @@ pub struct ParameterVersion {
 pub struct Parameter {
     /// Its name, a path or a word.
     pub name: String,
-    /// Its values, oldest first; when there are too many, the oldest without a label goes. Never empty.
-    pub versions: Vec<ParameterVersion>,
+    /// Its values, oldest first; when there are too many, the oldest without a label goes. Never empty. They are shared, so
+    /// that a write does not copy the history.
+    pub versions: Vec<Arc<ParameterVersion>>,
     /// Tags by their keys.
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
@@ -87,12 +89,12 @@ impl Parameter {
 
     /// A value that it has or had.
     pub fn version(&self, version: u64) -> Option<&ParameterVersion> {
-        self.versions.iter().find(|known| known.version == version)
+        self.versions.iter().find(|known| known.version == version).map(Arc::as_ref)
     }
 
     /// The value that has this label.
     pub fn labelled(&self, label: &str) -> Option<&ParameterVersion> {
-        self.versions.iter().find(|known| known.labels.iter().any(|one| one == label))
+        self.versions.iter().find(|known| known.labels.iter().any(|one| one == label)).map(Arc::as_ref)
     }
 
     /// What a sealed value is bound to.
@@ -105,12 +107,12 @@ impl Parameter {
             let oldest = self.versions.iter().position(|version| version.labels.is_empty()).unwrap_or(0);
             self.versions.remove(oldest);
         }
-        self.versions.push(version);
+        self.versions.push(Arc::new(version));
     }
 
     /// Gives a version labels, which it takes from whichever has them.
     pub(crate) fn label(&mut self, version: u64, labels: &[String]) {
-        for known in &mut self.versions {
+        for known in self.versions.iter_mut().map(Arc::make_mut) {
             known.labels.retain(|label| !labels.contains(label));
             if known.version == version {
                 known.labels.extend_from_slice(labels);
@@ -120,7 +122,7 @@ impl Parameter {
 
     /// Takes labels from a version.
     pub(crate) fn unlabel(&mut self, version: u64, labels: &[String]) {
-        let known = self.versions.iter_mut().find(|known| known.version == version);
+        let known = self.versions.iter_mut().find(|known| known.version == version).map(Arc::make_mut);
         known.into_iter().for_each(|known| known.labels.retain(|label| !labels.contains(label)));
     }
 }
@@ -147,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_new_value_stays_though_all_others_have_labels() {
-        let versions = (1..=PARAMETER_VERSIONS).map(version).collect();
+        let versions = (1..=PARAMETER_VERSIONS).map(version).map(Arc::new).collect();
         let mut known = Parameter { name: "a".into(), versions, tags: BTreeMap::new() };
         known.label(1, &["first".to_owned()]);
         known.push(version(PARAMETER_VERSIONS + 1));

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use berth_process::net::Connector;
+use berth_process::tls::Authority;
 use berth_tests::harness::command::output;
 use berth_tests::harness::daemon::Place;
 use berth_tests::harness::wait::try_until;
@@ -15,12 +17,14 @@ use tempfile::TempDir;
 use tonic::Request;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
 use super::{Connection, VALUE_BYTES, name};
 
 const MEMBERS: usize = 3;
+const CERTIFICATE: &str = "server.pem";
+const KEY: &str = "server-key.pem";
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// See the module. Ends when dropped.
@@ -28,6 +32,7 @@ pub(super) struct Etcd {
     members: Vec<Child>,
     /// Of clients, by member.
     addresses: Vec<String>,
+    connector: Connector,
     _dir: TempDir,
 }
 
@@ -63,23 +68,30 @@ struct ResponseHeader {
 // === impl Etcd ===
 
 impl Etcd {
-    /// Fetches it if need be, and starts it with its files below `dir`.
-    pub(super) async fn start(dir: &Path) -> Result<Self> {
+    /// Fetches it if need be, and starts it with its files below `dir`. TLS is for clients and peers, or for neither.
+    pub(super) async fn start(dir: &Path, has_tls: bool) -> Result<Self> {
         let fetch = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
         let program = output(Command::new(fetch).args(["etcd-server", "etcd"]))?;
         let dir = tempfile::tempdir_in(dir).context("make a folder for etcd")?;
         let (addresses, peers) = (free_addresses()?, free_addresses()?);
-        let cluster = peers.iter().enumerate().map(|(number, peer)| format!("member{number}=http://{peer}"));
+        let scheme = if has_tls { "https" } else { "http" };
+        let connector = Connector::tcp(has_tls.then(|| write_certificate(dir.path())).transpose()?);
+        let cluster =
+            peers.iter().enumerate().map(|(number, peer)| format!("member{number}={scheme}://{peer}"));
         let cluster = cluster.collect::<Vec<_>>().join(",");
-        let mut etcd = Self { members: Vec::new(), addresses, _dir: dir };
+        let mut etcd = Self { members: Vec::new(), addresses, connector, _dir: dir };
         for (address, peer) in etcd.addresses.iter().zip(&peers) {
             let name = format!("member{}", etcd.members.len());
-            let (client_url, peer_url) = (format!("http://{address}"), format!("http://{peer}"));
+            let (client_url, peer_url) = (format!("{scheme}://{address}"), format!("{scheme}://{peer}"));
             let mut command = Place::Here.command();
             command.arg(program.trim()).arg("--data-dir").arg(etcd._dir.path().join(&name));
             command.args(["--name", &name, "--initial-cluster", &cluster]);
             command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
             command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+            if has_tls {
+                command.current_dir(etcd._dir.path());
+                command.args(["--cert-file", CERTIFICATE, "--key-file", KEY, "--peer-auto-tls"]);
+            }
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             etcd.members.push(command.spawn().context("start etcd")?);
         }
@@ -91,14 +103,19 @@ impl Etcd {
     pub(super) async fn connections(&self, count: usize) -> Result<Vec<Connection>> {
         let leader = self.leader().await?;
         let members = self.addresses.iter().cycle().skip(leader);
-        members.take(count).map(|address| Ok(connection(channel(address)?))).collect()
+        Ok(members.take(count).map(|address| connection(self.connector.channel(address))).collect())
+    }
+
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.members.iter().map(Child::id).collect()
     }
 
     /// The number of the member that leads.
     async fn leader(&self) -> Result<usize> {
         for (number, address) in self.addresses.iter().enumerate() {
             let path = "/etcdserverpb.Maintenance/Status";
-            let status: StatusResponse = call(channel(address)?, path, StatusRequest {}).await?;
+            let status: StatusResponse =
+                call(self.connector.channel(address), path, StatusRequest {}).await?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
                 return Ok(number);
             }
@@ -124,9 +141,13 @@ fn connection(channel: Channel) -> Connection {
     })
 }
 
-fn channel(address: &str) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).context("make a URL")?;
-    Ok(endpoint.tcp_nodelay(true).connect_lazy())
+/// Writes a certificate like a controller's, and returns its CA.
+fn write_certificate(dir: &Path) -> Result<String> {
+    let authority = Authority::generate("etcd")?;
+    let certificate = authority.issue(&["127.0.0.1".to_owned()])?;
+    std::fs::write(dir.join(CERTIFICATE), certificate.certificate_pem).context("write a certificate")?;
+    std::fs::write(dir.join(KEY), certificate.key_pem).context("write a key")?;
+    Ok(authority.certificate_pem)
 }
 
 async fn call<Q, A>(channel: Channel, path: &'static str, request: Q) -> Result<A>

@@ -3,6 +3,7 @@
 //! Text is hidden unless its field is known to hold a name, an id or a setting, so a field that is added later is hidden
 //! too. Numbers, booleans, enums, times and the keys of maps are shown.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use prost_reflect::{
@@ -40,6 +41,7 @@ const RESPONSE_DEPTH: usize = 2;
 /// A top-level value of at most this length survives [`bounded`].
 const SHORT_BYTES: usize = 256;
 
+static SHOWN_FIELDS: LazyLock<HashSet<&str>> = LazyLock::new(|| SHOWN.split_ascii_whitespace().collect());
 static BARE_LIST: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("bare_list"));
 static AWS_NAME: LazyLock<ExtensionDescriptor> = LazyLock::new(|| option("aws_name"));
 
@@ -88,8 +90,7 @@ fn last_word(field: &FieldDescriptor) -> &str {
 
 fn is_shown(field: &FieldDescriptor) -> bool {
     let name = field.name();
-    (IDENTIFIERS.contains(&last_word(field)) && !CONFIDENTIAL.contains(&name))
-        || SHOWN.split_ascii_whitespace().any(|shown| shown == name)
+    (IDENTIFIERS.contains(&last_word(field)) && !CONFIDENTIAL.contains(&name)) || SHOWN_FIELDS.contains(name)
 }
 
 fn object(message: &DynamicMessage, hides: &mut bool) -> Value {

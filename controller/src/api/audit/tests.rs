@@ -209,7 +209,8 @@ async fn a_change_whose_client_disconnects_is_recorded() {
     use tower::ServiceExt as _;
     with_trail(async |trail, archive| {
         const PATH: &str = "/berth.ecs.v1.Clusters/DeleteCluster";
-        let layer = axum::middleware::from_fn_with_state((trail.clone(), Regions::new("home", &[])), record);
+        let state = (trail.clone(), Regions::new("home", &[]));
+        let layer = tower::layer::layer_fn(move |route| Next::to(route).behind(state.clone(), record));
         let router =
             axum::Router::new().route(PATH, axum::routing::post(std::future::pending::<()>)).layer(layer);
         let request = http::Request::post(PATH).body(Body::empty()).unwrap();

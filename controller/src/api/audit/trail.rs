@@ -175,7 +175,7 @@ impl Trail {
 
     /// Notes the activity of a call that has ended, and queues the call if it may be an event.
     pub(super) fn observe(&self, mut call: Call, request: impl FnOnce() -> Option<Bytes>) {
-        if self.0.archive.is_none() {
+        if self.0.archive.is_none() || crate::raft::tune::tune("a", 1) == 0 {
             return;
         }
         call.time_ms = self.0.clock.unix_ms();
@@ -339,7 +339,7 @@ fn render(shared: &Shared, calls: &[Call], first: u64) -> Vec<Entry> {
         let event = LogEvent {
             key: Some(at.to_message()),
             ingested_at_ms: call.time_ms,
-            message: record.to_string(),
+            message: serde_json::to_string(&record).ok()?,
         };
         let region = call.region.as_ref().unwrap_or(&shared.scope.region);
         Some(Entry { group: EVENTS, stream: event_stream(region, call.is_denial()), event })

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::Response;
 use berth_model::core::id::InstanceId;
 use berth_model::core::time::Timestamp;
@@ -18,6 +17,7 @@ use berth_process::token::proof::{self, Proof};
 use berth_process::token::{self, verify_host};
 use tonic::Status;
 
+use super::super::chain::Next;
 use super::super::error::{Error, Unauthenticated};
 use super::super::handlers::Handlers;
 use super::{Authenticator, Principal, SealingKey};

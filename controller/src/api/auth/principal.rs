@@ -7,7 +7,7 @@ use berth_model::access::role_name;
 use berth_model::core::arn::Scope;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
-use berth_model::iam::access_key::{AccessKey, Role};
+use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
 use berth_model::state::{State, View};
 use berth_process::net::Encrypted;
 use http::Extensions;
@@ -32,6 +32,8 @@ pub struct Principal {
     pub(crate) temporary: Option<Arc<Claims>>,
     /// Where the call comes from.
     pub origin: Origin,
+    /// Whether its key is one of the state.
+    pub(crate) is_stored: bool,
 }
 
 /// A task that calls with the credentials of its role.
@@ -79,6 +81,7 @@ impl Principal {
             user: None,
             temporary: None,
             origin: Origin::default(),
+            is_stored: false,
         }
     }
 
@@ -91,7 +94,8 @@ impl Principal {
     /// The holder of a key in the state.
     pub(super) fn of_stored(key: &AccessKey, view: &State) -> Self {
         let user = key.user.as_deref().and_then(|name| view.user(name));
-        Self { user: user.map(|user| view.user_arn(user).into()), ..Self::of_key(key.id.as_str(), key.role) }
+        let user = user.map(|user| view.user_arn(user).into());
+        Self { user, is_stored: true, ..Self::of_key(key.id.as_str(), key.role) }
     }
 
     /// The holder of temporary credentials, if they and everything that they depend on are still valid.
@@ -124,6 +128,15 @@ impl Principal {
             (None, Some(task)) => check_running(task, view),
             (None, None) => usable_key(&self.access_key_id, view, now).map(drop),
         }
+    }
+
+    /// Fails if its key is deleted or inactive in `view`, which may be newer than the state that authenticated it.
+    pub(crate) fn check_not_revoked(&self, view: &State) -> Result<(), Error> {
+        let is_active = |key: &AccessKey| key.status == KeyStatus::Active;
+        if self.is_stored && !view.access_key(&self.access_key_id).is_some_and(is_active) {
+            return Err(Unauthenticated::UnknownKey(self.access_key_id.to_string()).into());
+        }
+        Ok(())
     }
 
     /// The claims of a token that acts for this principal until `until`, or until its own session ends.

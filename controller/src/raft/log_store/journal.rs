@@ -13,7 +13,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use berth_model::core::messagepack;
-use rustix::fs::{FallocateFlags, fallocate};
 use serde::{Deserialize, Serialize};
 
 use super::super::LogId;
@@ -63,8 +62,8 @@ impl Journal {
             Err(error) => return Err(error),
         };
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path)?;
-        // With its blocks there already, syncing is quicker. Not every file system can do that.
-        let _ = fallocate(&file, FallocateFlags::empty(), 0, BYTES);
+        // Without it the journal still works, and a full disk is met by the first write.
+        let _ = fill(&file);
         sync_dir(dir)?;
         Ok((Self { file, generation, end: 0 }, found))
     }
@@ -94,6 +93,13 @@ impl Journal {
         (self.generation, self.end) = (generation, 0);
         Ok(())
     }
+}
+
+/// Extends the file with zeros. A sync of a block that was written before needs no metadata; one that is only allocated does.
+fn fill(file: &File) -> io::Result<()> {
+    const PAGE: usize = 4 << 10;
+    (file.metadata()?.len()..BYTES).step_by(PAGE).try_for_each(|at| file.write_all_at(&[0; PAGE], at))?;
+    file.sync_data()
 }
 
 fn encode(record: &Record<'_>, generation: u64) -> Vec<u8> {

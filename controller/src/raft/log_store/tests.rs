@@ -179,6 +179,10 @@ async fn what_only_the_journal_has_is_there_again_and_missed_once_it_is_damaged(
     store.blocking_append(entries(0..30, 100)).await.unwrap();
     let (whole, damaged) = (left_by_a_crash(dir.path()), left_by_a_crash(dir.path()));
     store.blocking_append(entries(30..50, 100)).await.unwrap();
+    // The note follows the acknowledgement.
+    while Synced::open(dir.path()).unwrap().noted().last < Some(49) {
+        tokio::task::yield_now().await;
+    }
     // sled brings what it has to its file when it likes. Here it has not done so since.
     for left in [&whole, &damaged] {
         copy([SYNCED, "raft/journal"], dir.path(), left.path());

@@ -1,20 +1,24 @@
 //! The one owner of every write to sled, and the only place that waits for the device.
 //!
 //! A thread of its own takes writes in the order in which openraft made them, puts everything that is waiting into the
-//! [journal](super::journal), which syncs once, then into sled, and answers each in that order. While one sync runs the next
-//! writes gather: that is the group commit. While nobody waits it deletes purged entries, a few at a time.
+//! [journal](super::journal), which syncs once, and then into sled. Appends are acknowledged before sled has them, because
+//! they are read from the tail until then. While one sync runs the next writes gather: that is the group commit.
+//! While nobody waits it deletes purged entries, a few at a time.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::time::Duration;
 
 use berth_process::telemetry::chain;
 use openraft::storage::LogFlushed;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tracing::error;
 
 use super::super::disk::{Disk, DiskError};
+use super::super::overlap::Syncing;
 use super::super::vote_store::VoteStore;
 use super::super::{LogId, TypeConfig};
 use super::change::Change;
@@ -61,9 +65,15 @@ struct Thread {
     reach: Reach,
     /// Entries below this index are purged and may still be in sled.
     sweep_below: Option<u64>,
+    /// When the disk was last seen to have room.
+    had_room: Option<Instant>,
     /// Set by the first failure. What is on the device is unknown from then on, so nothing is acknowledged any more.
     failed: Option<String>,
 }
+
+/// The check for room after one write also serves the next, if that follows within this time and has at most these bytes. They are
+/// well within the margin that the check leaves.
+const ROOM_LASTS: (Duration, u64) = (Duration::from_millis(10), 256 << 10);
 
 const STOPPED: &str = "the log writer has stopped";
 
@@ -89,6 +99,7 @@ pub(super) fn start(
         synced,
         reach,
         sweep_below,
+        had_room: None,
         failed: None,
     };
     std::thread::Builder::new()
@@ -108,11 +119,18 @@ impl Writer {
         }
     }
 
+    /// Hands a change over.
+    pub(super) fn start(&self, change: Change) -> Syncing {
+        let (done, written) = oneshot::channel();
+        if let Err(unsent) = self.writes.send(Write { change, done: Done::Caller(done) }) {
+            unsent.0.done.answer(Some(STOPPED));
+        }
+        written
+    }
+
     /// Returns when the change is on the device.
     pub(super) async fn write(&self, change: Change) -> io::Result<()> {
-        let (done, written) = oneshot::channel();
-        self.writes.send(Write { change, done: Done::Caller(done) }).map_err(|_unsent| stopped())?;
-        written.await.map_err(|_dropped| stopped())?
+        self.start(change).await.map_err(|_dropped| io::Error::other(STOPPED))?
     }
 
     /// What was said last to be committed.
@@ -136,11 +154,8 @@ impl Thread {
             self.commit(waiting);
         }
         // Nothing is lost without this; but an earlier release knows only sled.
-        if self.failed.is_none()
-            && !self.journal.is_empty()
-            && let Err(error) = self.begin_journal()
-        {
-            self.fail(&error);
+        if !self.journal.is_empty() {
+            self.attempt(Self::begin_journal);
         }
     }
 
@@ -171,38 +186,49 @@ impl Thread {
 
     /// Writes all of it, syncs once, and answers in order.
     fn commit(&mut self, writes: Vec<Write>) {
-        if self.failed.is_none()
-            && let Err(error) = self.write_all(&writes)
-        {
-            self.fail(&error);
+        let (changes, mut waiting): (Vec<_>, Vec<_>) =
+            writes.into_iter().map(|it| (it.change, it.done)).unzip();
+        let bytes = changes.iter().map(Change::bytes).sum();
+        self.attempt(|thread| thread.write_journal(&changes, bytes));
+        if changes.iter().all(|change| matches!(change, Change::Append { .. })) {
+            waiting.drain(..).for_each(|done| done.answer(self.failed.as_deref()));
         }
-        for write in writes {
-            write.done.answer(self.failed.as_deref());
-        }
-        if self.journal.is_full()
-            && self.failed.is_none()
-            && let Err(error) = self.begin_journal()
-        {
-            self.fail(&error);
+        self.attempt(|thread| thread.write_sled(&changes, bytes));
+        waiting.into_iter().for_each(|done| done.answer(self.failed.as_deref()));
+        if self.journal.is_full() {
+            self.attempt(Self::begin_journal);
         }
         if self.synced.is_overdue() {
             self.settle();
         }
     }
 
-    fn write_all(&mut self, writes: &[Write]) -> Result<(), DiskError> {
-        wait_for_room(self.disk.data_dir(), writes.iter().map(|write| write.change.bytes()).sum());
-        for write in writes {
-            if let Change::Truncate { since } = &write.change {
+    /// Takes a step, unless an earlier one has failed.
+    fn attempt(&mut self, step: impl FnOnce(&mut Self) -> Result<(), DiskError>) {
+        if self.failed.is_none()
+            && let Err(error) = step(self)
+        {
+            self.fail(&error);
+        }
+    }
+
+    fn write_journal(&mut self, changes: &[Change], bytes: u64) -> Result<(), DiskError> {
+        if bytes > ROOM_LASTS.1 || self.had_room.is_none_or(|at| at.elapsed() > ROOM_LASTS.0) {
+            wait_for_room(self.disk.data_dir(), bytes);
+        }
+        for change in changes {
+            if let Change::Truncate { since } = change {
                 self.synced.lower(since.checked_sub(1)).map_err(DiskError::Write)?;
             }
         }
-        let changes = writes.iter().map(|write| &write.change).collect();
-        let record = Record { changes, committed: *self.committed.lock() };
-        self.disk.timed(|| self.journal.write(&record)).map_err(DiskError::Sync)?;
-        for write in writes {
-            self.apply(&write.change)?;
-        }
+        let record = Record { changes: changes.iter().collect(), committed: *self.committed.lock() };
+        self.disk.timed(|| self.journal.write(&record)).map_err(DiskError::Sync)
+    }
+
+    fn write_sled(&mut self, changes: &[Change], bytes: u64) -> Result<(), DiskError> {
+        wait_for_room(self.disk.data_dir(), bytes);
+        self.had_room = Some(Instant::now());
+        changes.iter().try_for_each(|change| self.apply(change))?;
         self.synced.note(self.reach).map_err(DiskError::Write)
     }
 
@@ -262,8 +288,4 @@ impl Done {
             Self::Flushed(flushed) => flushed.log_io_completed(result),
         }
     }
-}
-
-fn stopped() -> io::Error {
-    io::Error::other(STOPPED)
 }

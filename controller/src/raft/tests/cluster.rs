@@ -9,6 +9,7 @@ use super::harness::*;
 use super::slow_line;
 use crate::feed::Event;
 use crate::proposer::ProposeError;
+use crate::raft::Condition;
 use crate::raft::consensus::ReadError;
 
 const GONE: &str = "a controller is unreachable";
@@ -43,14 +44,38 @@ async fn what_is_decided_in_one_term_is_written_in_no_other() {
     let controllers = Cluster::new(17).of(3).await;
     for (name, controller) in ["through the leader", "through a follower"].into_iter().zip(&controllers) {
         let proposer = controller.consensus.proposer();
-        let (_view, term) = controller.consensus.basis().await.unwrap();
-        let late = proposer.propose_in(term + 1, put("late", 10)).await;
+        let Some((_view, Condition::Term(term))) = controller.consensus.basis().await else {
+            panic!("{name}")
+        };
+        let late = proposer.propose_if(Condition::Term(term + 1), put("late", 10)).await;
         assert_eq!(late, Err(ProposeError::NoLeader), "{name}");
-        proposer.propose_in(term, put(name, 10)).await.unwrap();
+        proposer.propose_if(Condition::Term(term), put(name, 10)).await.unwrap();
         let (view, _term) = controllers[2].consensus.basis().await.unwrap();
         assert!(view.access_key(name).is_some(), "{name}: what was acknowledged is there to decide by");
         assert!(view.access_key("late").is_none());
     }
+}
+
+#[tokio::test]
+async fn a_follower_writes_without_asking_only_if_its_view_is_current() {
+    let controllers = Cluster::new(18).of(3).await;
+    let (follower, proposer) = (&controllers[1], controllers[1].consensus.proposer());
+    // The leader writes entries of its own after its election.
+    let condition = within("a write on the local view", async {
+        loop {
+            if let Some((_view, condition)) = follower.consensus.local_basis().await
+                && proposer.propose_if(condition, put("current", 10)).await.is_ok()
+            {
+                return condition;
+            }
+            tokio::task::yield_now().await;
+        }
+    });
+    let condition = condition.await;
+    assert!(matches!(condition, Condition::Revision(_)));
+    assert_eq!(proposer.propose_if(condition, put("stale", 10)).await, Err(ProposeError::NoLeader));
+    let view = follower.consensus.linearize().await.unwrap();
+    assert!(view.access_key("current").is_some() && view.access_key("stale").is_none());
 }
 
 #[tokio::test]
@@ -92,10 +117,12 @@ async fn a_controller_that_restarts_has_everything_again() {
     for number in 0..20 {
         controller.put(&number.to_string()).await.unwrap();
     }
+    let term = controller.consensus.leadership().borrow().term;
     let stopped = controller.stop().await;
     let again = cluster.restart(stopped).await;
     assert!(again.has("0") && again.has("18"), "the log is replayed before anybody is served");
     again.leads().await;
+    assert!(again.consensus.leadership().borrow().term > term, "a leader never resumes its term");
     assert!(again.consensus.linearize().await.unwrap().access_key("19").is_some());
     again.consensus.bootstrap().await.unwrap();
     assert_eq!(again.consensus.members().len(), 1);

@@ -1,7 +1,7 @@
 //! Three controllers over a simulated network: partitions, crashes and restarts from a seed, and what must hold all the
 //! same.
 //!
-//! The controllers are the real ones, with their log in memory that outlives a crash. Each is its own client: it
+//! The controllers are the real ones, with a log in memory that loses its unsynced entries in a crash. Each is its own client: it
 //! writes, it reads, and the [`ledger`] compares. Then the faults stop, and everything has to be there and go on.
 //!
 //! `BERTH_SEEDS=50` runs more seeds than the default, `BERTH_SEEDS=17..18` one of them; a failing seed says how.
@@ -41,13 +41,15 @@ const RECOVERY: Duration = Duration::from_secs(15);
 /// Between two faults.
 const FAULT_EVERY: Duration = Duration::from_millis(700);
 
-/// What clients call a read.
-#[derive(Clone, Copy)]
-enum Reads {
-    /// A state that is proven to be current.
-    Linearized,
-    /// Whatever state there is. A bug, to see whether it is found.
-    Whatever,
+/// A planted bug, to see whether it is found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bug {
+    /// Clients read whatever state there is.
+    StaleReads,
+    /// Clients validate a write on whatever state there is, and name only the term.
+    StaleWrites,
+    /// A leader commits without waiting for its own disk.
+    EarlyCommits,
 }
 
 /// A cluster and its faults.
@@ -55,6 +57,7 @@ struct World {
     sim: turmoil::Sim<'static>,
     dice: Entropy,
     ledger: Ledger,
+    disks: [MemoryDisk; CONTROLLERS],
     crashed: [bool; CONTROLLERS],
     now: berth_process::clock::ManualClock,
 }
@@ -72,10 +75,19 @@ fn name(controller: usize) -> String {
     format!("controller-{controller}")
 }
 
+/// Some syncs take longer than a round trip, so followers may have an entry that its leader has not.
+fn disk(dice: Entropy, bug: Option<Bug>) -> MemoryDisk {
+    let disk = MemoryDisk::slow(move || {
+        let most_ms = if dice.below(8) == 0 { 80 } else { 4 };
+        Duration::from_millis(dice.below(most_ms))
+    });
+    if bug == Some(Bug::EarlyCommits) { disk.lying() } else { disk }
+}
+
 // === impl World ===
 
 impl World {
-    fn new(seed: u64, reads: Reads) -> Self {
+    fn new(seed: u64, bug: Option<Bug>) -> Self {
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(TICK)
@@ -88,20 +100,21 @@ impl World {
         let (clock, now) = Clock::manual(1_000_000);
         let key = AccessKey::generate(identity::Role::Peer, &dice);
         let ledger = Ledger::default();
-        for number in 0..CONTROLLERS {
+        let disks = std::array::from_fn(|_| disk(Entropy::seeded(dice.u64()), bug));
+        for (number, disk) in disks.iter().enumerate() {
             let shared = Shared {
                 number,
-                disk: MemoryDisk::default(),
+                disk: MemoryDisk::clone(disk),
                 clock: clock.clone(),
                 entropy: Entropy::seeded(dice.u64()),
                 key: key.clone(),
                 ledger: ledger.clone(),
-                reads,
+                bug,
             };
             let shared = Arc::new(shared);
             sim.host(name(number), move || controller::run(Arc::clone(&shared)));
         }
-        Self { sim, dice, ledger, crashed: [false; CONTROLLERS], now }
+        Self { sim, dice, ledger, disks, crashed: [false; CONTROLLERS], now }
     }
 
     /// Lets time pass; nothing that must hold may stop holding.
@@ -111,7 +124,16 @@ impl World {
             self.sim.step().expect("no controller ends by itself");
             self.now.advance(TICK);
             self.ledger.check();
+            self.check_durability();
         }
+    }
+
+    /// No controller shows a revision before a quorum has synced it. At first there are fewer voters.
+    fn check_durability(&self) {
+        let shown = self.ledger.newest_shown();
+        let copies = self.disks.iter().filter(|disk| disk.synced() >= shown).count();
+        let quorum = if self.sim.elapsed() > BIRTH { CONTROLLERS / 2 + 1 } else { 1 };
+        assert!(copies >= quorum, "revision {shown:?} is visible, and synced on {copies} disks");
     }
 
     fn suffer(&mut self) {
@@ -125,7 +147,7 @@ impl World {
     fn misfortune(&mut self) {
         let one = self.any();
         let other = (one + 1 + self.any() % (CONTROLLERS - 1)) % CONTROLLERS;
-        match self.dice.below(10) {
+        match self.dice.below(12) {
             0 | 1 => self.sim.partition(name(one), name(other)),
             2 => {
                 for other in (0..CONTROLLERS).filter(|other| *other != one) {
@@ -134,11 +156,29 @@ impl World {
             }
             3 => self.sim.partition_oneway(name(one), name(other)),
             4 | 5 => self.repair(),
-            6 | 7 if !self.crashed[one] => {
-                self.sim.crash(name(one));
-                self.crashed[one] = true;
-            }
+            6 | 7 => self.crash(one),
+            8 | 9 => self.interrupt_sync(),
             _ => self.restart(one),
+        }
+    }
+
+    fn crash(&mut self, controller: usize) {
+        if !std::mem::replace(&mut self.crashed[controller], true) {
+            self.sim.crash(name(controller));
+            self.disks[controller].lose_power();
+        }
+    }
+
+    /// Cuts the power of the leader while only a follower has synced an entry, and restarts it before an election.
+    fn interrupt_sync(&mut self) {
+        for _ in 0..FAULT_EVERY.as_millis() / TICK.as_millis() {
+            let newest = self.disks.iter().map(MemoryDisk::synced).max().flatten();
+            let is_behind = |one: &usize| self.disks[*one].is_syncing() && self.disks[*one].synced() < newest;
+            if let Some(leader) = self.ledger.newest_leader().filter(is_behind) {
+                self.crash(leader);
+                return self.restart(leader);
+            }
+            self.pass(TICK);
         }
     }
 
@@ -168,7 +208,7 @@ impl World {
 }
 
 fn run(seed: u64) {
-    let mut world = World::new(seed, Reads::Linearized);
+    let mut world = World::new(seed, None);
     world.pass(BIRTH);
     let born = world.ledger.acknowledged();
     assert!(born > 100, "a cluster without faults hardly wrote: {born}");
@@ -199,14 +239,30 @@ fn what_was_acknowledged_survives_partitions_and_crashes() {
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(|| run_seeds(&left)))));
 }
 
-#[test]
-fn a_read_of_whatever_is_there_is_found() {
+/// The violation that a planted bug leads to.
+fn violation(bug: Bug) -> String {
     let found = catch_unwind(AssertUnwindSafe(|| {
-        let mut world = World::new(1, Reads::Whatever);
+        let mut world = World::new(1, Some(bug));
         world.pass(BIRTH);
         world.suffer();
     }));
-    let panic = found.expect_err("such reads miss what was acknowledged elsewhere");
-    let text = panic.downcast_ref::<String>().expect("the ledger's own words");
-    assert!(text.contains("acknowledged before"), "{text}");
+    *found.expect_err("the bug is found").downcast::<String>().expect("a formatted message")
+}
+
+#[test]
+fn a_read_of_whatever_is_there_is_found() {
+    let text = violation(Bug::StaleReads);
+    assert!(text.contains("read a state without"), "{text}");
+}
+
+#[test]
+fn a_write_that_was_validated_on_a_stale_view_is_found() {
+    let text = violation(Bug::StaleWrites);
+    assert!(text.contains("validated a write without"), "{text}");
+}
+
+#[test]
+fn a_commit_before_the_leaders_sync_is_found() {
+    let text = violation(Bug::EarlyCommits);
+    assert!(text.contains("is visible, and synced on"), "{text}");
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::async_trait;
 
-use crate::api::{Basis, Consensus, ProposeError};
+use crate::api::{Basis, Condition, Consensus, ProposeError};
 use crate::error::Unavailable;
 
 /// The log and the state.
@@ -31,6 +31,8 @@ struct Script {
     without_leader: bool,
     /// The term that is believed to go on, and the one that does.
     leads: Option<(u64, u64)>,
+    /// What the local state lacks until the leader is asked.
+    unseen: Vec<Command>,
     proposed: Vec<Envelope>,
 }
 
@@ -79,6 +81,16 @@ impl Single {
         self.script.lock().leads = Some((believed, term));
     }
 
+    /// From now on this is a follower that trusts its view, although this command was committed meanwhile.
+    pub(super) fn lag(&self, command: Command) {
+        self.script.lock().unseen.push(command);
+    }
+
+    fn catch_up(&self) {
+        let unseen = std::mem::take(&mut self.script.lock().unseen);
+        unseen.into_iter().for_each(|command| drop(self.apply(command)));
+    }
+
     /// Everything that was applied.
     pub(super) fn proposed(&self) -> Vec<Envelope> {
         self.script.lock().proposed.clone()
@@ -95,16 +107,27 @@ impl Consensus for Single {
         if self.script.lock().without_leader {
             return Err(Unavailable("there is no leader".into()));
         }
+        self.catch_up();
         Ok(self.view())
     }
 
     async fn basis(&self) -> Option<Basis> {
         let (term, _) = self.script.lock().leads?;
-        Some(Basis { view: self.view(), term })
+        self.catch_up();
+        Some(Basis { view: self.view(), condition: Condition::Term(term) })
     }
 
-    async fn propose_in(&self, term: u64, command: Command) -> Result<(Revision, Outcome), ProposeError> {
-        let leads = self.script.lock().leads.is_some_and(|(_, leads)| leads == term);
+    async fn local_basis(&self) -> Option<Basis> {
+        let (view, lags) = (self.view(), !self.script.lock().unseen.is_empty());
+        lags.then(|| Basis { condition: Condition::Revision(view.revision()), view })
+    }
+
+    async fn propose_if(
+        &self,
+        condition: Condition,
+        command: Command,
+    ) -> Result<(Revision, Outcome), ProposeError> {
+        let leads = self.script.lock().leads.is_some_and(|(_, term)| condition == Condition::Term(term));
         if leads { self.propose(command).await } else { Err(ProposeError::NoLeader) }
     }
 

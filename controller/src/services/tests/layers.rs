@@ -1,6 +1,8 @@
 //! What every call goes through: ids, reasons, bounds, traces; and calls that come in-process.
 
+use berth_model::command::Command;
 use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::ClusterName;
 use berth_model::iam::access_key::Role;
 use berth_proto::ecs::v1 as pb;
 use berth_proto::ecs::v1::clusters_client::ClustersClient;
@@ -11,12 +13,14 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_types::StatusExt;
+use tower::layer::layer_fn;
 
 use super::controller::{Controller, code_and_retry, exception, refusal};
 use super::fixture::{small_definition, web_container};
 use crate::api::auth::Principal;
+use crate::api::chain::Next;
 use crate::api::edge::{IsThrottled, RequestId};
-use crate::api::{ProposeError, load, trace};
+use crate::api::{Consensus as _, ProposeError, load, trace};
 use crate::services;
 
 #[tokio::test]
@@ -109,6 +113,48 @@ async fn a_majority_is_asked_only_where_the_log_does_not_tell() {
 }
 
 #[tokio::test]
+async fn a_lagging_controller_repeats_what_it_decided_on_its_stale_view() {
+    let controller = Controller::start().await;
+    controller.consensus.lead(1, 1);
+    let mut client = controller.clusters();
+    let create = || pb::CreateClusterRequest { cluster_name: Some("new".into()), ..Default::default() };
+    let delete = || pb::DeleteClusterRequest { cluster: Some("new".into()) };
+    client.create_cluster(create()).await.unwrap();
+    let creation = controller.consensus.proposed().pop().unwrap().command;
+    client.delete_cluster(delete()).await.unwrap();
+    let deletion = controller.consensus.proposed().pop().unwrap().command;
+    let is_active = || controller.view().active_cluster(&ClusterName::new("new")).is_some();
+
+    controller.consensus.lag(creation);
+    client.delete_cluster(delete()).await.expect("the stale view has no such cluster");
+    assert!(!is_active());
+    client.create_cluster(create()).await.unwrap();
+    controller.consensus.lag(deletion);
+    client.create_cluster(create()).await.unwrap();
+    controller.consensus.linearized_view().await.unwrap();
+    assert!(is_active(), "on the stale view there was nothing to create");
+}
+
+#[tokio::test]
+async fn a_lagging_controller_rejects_an_administrator_key_that_was_deleted_elsewhere() {
+    for is_write in [true, false] {
+        let controller = Controller::start().await;
+        controller.consensus.lead(1, 1);
+        controller
+            .consensus
+            .lag(Command::DeleteAccessKey(controller.identity.admin_key.access_key_id.clone()));
+        let mut client = controller.clusters();
+        let create = pb::CreateClusterRequest { cluster_name: Some("new".into()), ..Default::default() };
+        let response = match is_write {
+            true => client.create_cluster(create).await.map(drop),
+            false => client.list_clusters(pb::ListClustersRequest::default()).await.map(drop),
+        };
+        assert_eq!(response.unwrap_err().code(), Code::Unauthenticated);
+        assert_eq!(controller.view().clusters().count(), 1);
+    }
+}
+
+#[tokio::test]
 async fn a_call_in_process_brings_its_principal() {
     let controller = Controller::start().await;
     let routes = services::routes(&controller.api, Routes::default()).unwrap();
@@ -138,7 +184,7 @@ async fn calls_and_streams_beyond_the_bound_are_throttled() {
     let none: (_, IsThrottled) = (load::Load::bounded(0, 0), services::is_throttled);
     let router = axum::Router::new()
         .fallback(|| async { "answered" })
-        .layer(axum::middleware::from_fn_with_state(none, load::bound));
+        .layer(layer_fn(move |route| Next::to(route).behind(none.clone(), load::bound)));
     for (path, expected) in [("/berth.ecs.v1.Tasks/RunTask", Some("8")), ("/berth.peer.v1.Peers/Vote", None)]
     {
         let request = http::Request::get(path).body(axum::body::Body::empty()).unwrap();
@@ -152,7 +198,7 @@ async fn calls_and_streams_beyond_the_bound_are_throttled() {
 async fn a_defect_in_a_handler_fails_one_call() {
     let router = axum::Router::new()
         .fallback(|| async { panic!("a defect") as &str })
-        .layer(axum::middleware::from_fn(trace::trace));
+        .layer(layer_fn(|route| Next::to(route).behind((), trace::trace)));
     let request = http::Request::get("/berth.ecs.v1.Tasks/RunTask").body(axum::body::Body::empty()).unwrap();
     let answer = tower::ServiceExt::oneshot(router, request).await.unwrap();
     let status = Status::from_header_map(answer.headers()).unwrap();

@@ -1,7 +1,8 @@
 //! Kills a process that appends, again and again, and checks that nothing is missing that it acknowledged.
 //!
 //! The process is this test binary, started again for the same test, which finds a directory in its environment and then
-//! appends until it is killed. It prints a line for every entry, vote and purge that the log acknowledged.
+//! appends until it is killed. It prints a line for every entry, vote and purge that the log acknowledged. It is
+//! the leader for much of the time, and then only a commit acknowledges an entry.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -9,22 +10,26 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 use super::*;
+use crate::raft::commits::Commits;
+use crate::raft::overlap::Overlapped;
 
 const DIR: &str = "BERTH_CRASH_TEST_DIR";
 const ROUNDS: u64 = 15;
 
 /// Plays the process that is killed.
 async fn append_until_killed(dir: &Path) {
-    let (_disk, mut store) = open(dir);
+    let (_disk, store) = open(dir);
+    let mut store = Overlapped::new(ControllerId::from(1), store, Commits::default());
     let mut next = store.get_log_state().await.unwrap().last_log_id.map_or(0, |last| last.index + 1);
     let mut out = std::io::stdout();
     loop {
         let count = 1 + next % 7;
         store.blocking_append(entries(next..next + count, 3_000)).await.unwrap();
         next += count;
+        store.save_committed(Some(log_id(next - 1))).await.unwrap();
         writeln!(out, "entry {}", next - 1).unwrap();
         if next.is_multiple_of(5) {
-            store.save_vote(&Vote::new(next, ControllerId::from(1))).await.unwrap();
+            store.save_vote(&Vote::new_committed(next, ControllerId::from(1 + next % 2))).await.unwrap();
             writeln!(out, "vote {next}").unwrap();
         }
         if next.is_multiple_of(11) && next > 200 {
@@ -62,7 +67,9 @@ async fn nothing_acknowledged_is_lost_by_a_killed_process() {
             state.last_purged_log_id.map(|cut| cut.index) >= cut_seen,
             "round {round}: {state:?}, {cut_seen:?}"
         );
-        let vote = store.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
+        let vote = store.read_vote().await.unwrap().unwrap_or_default();
+        assert!(!vote.committed || vote.leader_id.node_id != ControllerId::from(1), "round {round}: {vote}");
+        let vote = vote.leader_id.term;
         assert!(vote >= vote_seen, "round {round}: vote {vote}, acknowledged {vote_seen}");
         let first = state.last_purged_log_id.map_or(0, |cut| cut.index + 1);
         let last = state.last_log_id.map_or(0, |last| last.index);

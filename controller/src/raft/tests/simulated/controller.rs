@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_model::state::View;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
@@ -15,11 +16,11 @@ use super::super::MemoryDisk;
 use super::super::harness::{NoSessions, put};
 use super::ledger::Ledger;
 use super::network::{Listener, connector};
-use super::{CONTROLLERS, Reads, name};
+use super::{Bug, CONTROLLERS, name};
 use crate::proposer::ProposeError;
 use crate::raft::consensus::{Origin, Setup};
 use crate::raft::service::PeerService;
-use crate::raft::{Config, Consensus, Storage};
+use crate::raft::{Condition, Config, Consensus, Storage};
 
 const PORT: u16 = 7400;
 
@@ -31,7 +32,7 @@ pub(super) struct Shared {
     pub(super) entropy: Entropy,
     pub(super) key: AccessKey,
     pub(super) ledger: Ledger,
-    pub(super) reads: Reads,
+    pub(super) bug: Option<Bug>,
 }
 
 pub(super) async fn run(shared: Arc<Shared>) -> turmoil::Result {
@@ -44,6 +45,7 @@ pub(super) async fn run(shared: Arc<Shared>) -> turmoil::Result {
         net::serve(routes, Listener(listener), None, &scope).await
     });
     watch_leadership(&shared, &consensus, &shutdown);
+    watch_views(&shared, &consensus, &shutdown);
     if shared.number == 0 {
         consensus.bootstrap().await?;
     } else {
@@ -63,17 +65,30 @@ fn address(number: usize) -> String {
 }
 
 fn watch_leadership(shared: &Arc<Shared>, consensus: &Consensus, shutdown: &Shutdown) {
-    let (shared, mut leadership, id) = (Arc::clone(shared), consensus.leadership(), consensus.id());
+    let (shared, mut leadership) = (Arc::clone(shared), consensus.leadership());
     shutdown.spawn("leadership-watch", OnError::Log, async move {
         loop {
             let now = leadership.borrow_and_update().clone();
             if now.is_leader {
-                shared.ledger.leads(now.term, id);
+                shared.ledger.leads(now.term, shared.number);
             }
             if leadership.changed().await.is_err() {
                 return Ok::<(), std::convert::Infallible>(());
             }
         }
+    });
+}
+
+fn watch_views(shared: &Shared, consensus: &Consensus, shutdown: &Shutdown) {
+    let (ledger, mut views) = (shared.ledger.clone(), consensus.feed().views());
+    shutdown.spawn("view-watch", OnError::Log, async move {
+        while views.changed().await.is_ok() {
+            let revision = views.borrow_and_update().revision();
+            if revision > 0 {
+                ledger.shows(revision);
+            }
+        }
+        Ok::<(), std::convert::Infallible>(())
     });
 }
 
@@ -96,9 +111,35 @@ impl Shared {
         }
     }
 
+    /// What a write is validated on, by each way in turn. Nothing for a write without a condition.
+    async fn basis(&self, consensus: &Consensus) -> Option<(View, Condition)> {
+        let view = consensus.view();
+        match self.entropy.below(3) {
+            _ if self.bug == Some(Bug::StaleWrites) => {
+                Some((view, Condition::Term(consensus.leadership().borrow().term)))
+            }
+            0 => consensus.basis().await,
+            // Also where the product would not try: the leader's check alone must be enough.
+            1 => Some((view.clone(), Condition::Revision(view.revision()))),
+            _ => None,
+        }
+    }
+
     async fn write(&self, consensus: &Consensus) {
         let name = self.ledger.proposes(self.number);
-        match consensus.proposer().propose(put(&name, 10)).await {
+        let (expected, proposer) = (self.ledger.newest_acknowledged(), consensus.proposer());
+        let proposed = match self.basis(consensus).await {
+            Some((view, condition)) => {
+                let proposed = proposer.propose_if(condition, put(&name, 10)).await;
+                if let Some(missing) = expected.filter(|it| proposed.is_ok() && view.access_key(it).is_none())
+                {
+                    self.ledger.validated_without(self.number, &missing);
+                }
+                proposed
+            }
+            None => proposer.propose(put(&name, 10)).await,
+        };
+        match proposed {
             Ok((revision, _outcome)) => self.ledger.was_acknowledged(name, revision),
             // May have been carried out, or be carried out later: nothing follows.
             Err(ProposeError::Unknown) => {}
@@ -113,9 +154,9 @@ impl Shared {
 
     async fn read(&self, consensus: &Consensus) {
         let expected = self.ledger.newest_acknowledged();
-        let view = match self.reads {
-            Reads::Linearized => consensus.linearize().await,
-            Reads::Whatever => Ok(consensus.view()),
+        let view = match self.bug {
+            Some(Bug::StaleReads) => Ok(consensus.view()),
+            _ => consensus.linearize().await,
         };
         if let (Some(name), Ok(view)) = (expected, view) {
             self.ledger.read(self.number, &name, view.access_key(&name).is_some());

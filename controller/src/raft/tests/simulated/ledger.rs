@@ -1,6 +1,7 @@
 //! What the clients were told, and what must follow from it.
 //!
 //! * What was acknowledged is there: in every read that begins afterwards, and in the end on every controller.
+//! * A write that is acknowledged was validated on a view with everything that was acknowledged before it.
 //! * What is known not to have been proposed is nowhere, ever.
 //! * A term has one leader.
 //! * States of the same revision are the same state.
@@ -12,8 +13,6 @@ use std::sync::Arc;
 use berth_model::core::id::Revision;
 use berth_model::state::View;
 use parking_lot::Mutex;
-
-use crate::raft::ControllerId;
 
 /// States are compared when their revision is a multiple of this: to encode one takes long, and what went apart stays apart.
 const COMPARED_EVERY: Revision = 8;
@@ -28,7 +27,8 @@ pub(super) struct Entries {
     /// In the order in which they were acknowledged.
     acknowledged: Vec<(String, Revision)>,
     not_proposed: BTreeSet<String>,
-    leaders: BTreeMap<u64, ControllerId>,
+    leaders: BTreeMap<u64, usize>,
+    shown: Option<Revision>,
     /// Digests of states, and the controller that was first seen to have each.
     states: BTreeMap<Revision, (u64, usize)>,
     /// How often a state was held against another controller's.
@@ -72,7 +72,27 @@ impl Ledger {
         }
     }
 
-    pub(super) fn leads(&self, term: u64, id: ControllerId) {
+    pub(super) fn validated_without(&self, controller: usize, name: &str) {
+        let violation =
+            format!("controller {controller} validated a write without {name}, acknowledged before");
+        self.0.lock().violations.push(violation);
+    }
+
+    /// A controller has published a view.
+    pub(super) fn shows(&self, revision: Revision) {
+        let mut entries = self.0.lock();
+        entries.shown = entries.shown.max(Some(revision));
+    }
+
+    pub(super) fn newest_shown(&self) -> Option<Revision> {
+        self.0.lock().shown
+    }
+
+    pub(super) fn newest_leader(&self) -> Option<usize> {
+        self.0.lock().leaders.values().next_back().copied()
+    }
+
+    pub(super) fn leads(&self, term: u64, id: usize) {
         let mut entries = self.0.lock();
         let leader = *entries.leaders.entry(term).or_insert(id);
         if leader != id {

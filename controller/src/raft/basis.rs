@@ -1,0 +1,143 @@
+//! What a write is validated on, without asking a quorum (ADR 57).
+//!
+//! `apply` does not repeat all validation, so a write's view must have every write that was acknowledged before it began. The view is
+//! taken on trust, and the command carries a [`Condition`] that the leader checks. If the command is then committed, the view was current.
+//! An error or a no-op puts nothing into the log and proves nothing, so its caller validates again on a linearizable view.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::id::Revision;
+use berth_model::state::View;
+use openraft::ServerState;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::commits::Commits;
+use super::leadership::Metrics;
+use super::{ControllerId, OpenRaft};
+
+/// When a leader may accept a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// Only in this term. The view has what that term's leader had committed after the write began.
+    Term(u64),
+    /// Only if nothing newer than the view's revision is committed.
+    Revision(Revision),
+}
+
+/// What this controller knows of its own leadership. Clones are the same.
+#[derive(Clone)]
+pub(super) struct Lead {
+    pub(super) id: ControllerId,
+    pub(super) metrics: watch::Receiver<Metrics>,
+    pub(super) commits: Commits,
+    /// How long ago a quorum may have responded. Without one, nobody would learn the outcome of a write.
+    pub(super) silence_max: Duration,
+}
+
+/// Decides whether a follower's own view is likely to be current. A wrong guess costs a round trip. Clones are the same.
+#[derive(Clone)]
+pub(super) struct Optimism {
+    raft: OpenRaft,
+    heartbeat: Duration,
+    /// When the leader last rejected a view.
+    rejected: Arc<Mutex<Option<Instant>>>,
+}
+
+/// Marks a revision among the terms of a forwarded proposal. An earlier release takes it for another term, and rejects the command.
+const REVISION: u64 = 1 << 63;
+
+// === impl Condition ===
+
+impl Condition {
+    pub(super) fn to_wire(self) -> u64 {
+        match self {
+            Self::Term(term) => term,
+            Self::Revision(revision) => revision | REVISION,
+        }
+    }
+
+    pub(super) fn from_wire(number: u64) -> Self {
+        if number & REVISION == 0 { Self::Term(number) } else { Self::Revision(number & !REVISION) }
+    }
+}
+
+// === impl Lead ===
+
+impl Lead {
+    /// The term that this controller leads in.
+    fn term(&self) -> Option<u64> {
+        let metrics = self.metrics.borrow();
+        (metrics.state == ServerState::Leader).then_some(metrics.current_term)
+    }
+
+    /// The newest committed revision and the term, on a leader that has committed an entry of its own and has a quorum.
+    pub(super) fn committed(&self) -> Option<(Revision, u64)> {
+        let silence = self.metrics.borrow().millis_since_quorum_ack;
+        if silence.is_some_and(|silence| Duration::from_millis(silence) > self.silence_max) {
+            return None;
+        }
+        let (term, committed) = (self.term()?, self.commits.committed()?);
+        let is_own = committed.leader_id.term == term && committed.leader_id.node_id == self.id;
+        is_own.then_some((committed.index, term))
+    }
+
+    /// Whether a command with this condition may be appended now.
+    pub(super) fn accepts(&self, condition: Condition) -> bool {
+        match condition {
+            Condition::Term(term) => self.term() == Some(term),
+            Condition::Revision(seen) => self.committed().is_some_and(|(committed, _)| committed <= seen),
+        }
+    }
+}
+
+// === impl Optimism ===
+
+impl Optimism {
+    pub(super) fn new(raft: OpenRaft, heartbeat: Duration) -> Self {
+        Self { raft, heartbeat, rejected: Arc::default() }
+    }
+
+    /// Whether `view` is worth a try: the log is quiet, and the leader has just been heard. A proposal to a leader that has failed
+    /// ends with an unknown outcome, whereas asking it first ends with a retry.
+    pub(super) async fn trusts(&self, view: &View) -> bool {
+        if self.rejected.lock().is_some_and(|at| at.elapsed() < self.heartbeat) {
+            return false;
+        }
+        let is_quiet = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow();
+            let follows = metrics.state != ServerState::Leader && metrics.current_leader.is_some();
+            follows && metrics.last_log_index <= Some(view.revision())
+        };
+        if !is_quiet || super::tune::tune("l", 1) == 0 {
+            return false;
+        }
+        // openraft sends a heartbeat every one and a half intervals.
+        let recent = self.heartbeat * 2;
+        let heard =
+            tokio::time::timeout(recent, self.raft.with_raft_state(|state| state.vote_last_modified()));
+        matches!(heard.await, Ok(Ok(Some(at))) if at.elapsed() < recent)
+    }
+
+    /// The leader has rejected a view. Others are writing, so the next tries would fail too.
+    pub(super) fn note_rejection(&self) {
+        *self.rejected.lock() = Some(Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_term_travels_as_it_is_and_a_revision_is_no_term() {
+        for condition in [Condition::Term(7), Condition::Revision(0), Condition::Revision(7)] {
+            assert_eq!(Condition::from_wire(condition.to_wire()), condition);
+        }
+        assert_eq!(Condition::Term(7).to_wire(), 7);
+        assert_eq!(Condition::Revision(7).to_wire(), (1 << 63) + 7);
+    }
+}

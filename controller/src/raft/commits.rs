@@ -1,0 +1,108 @@
+//! What is really committed, and when followers are told.
+//!
+//! openraft counts a leader's entries before they are synced ([`super::overlap`]), so its own commit index may be ahead of the disks
+//! for a moment. This one never is, and no follower is told of a newer one.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::{LogId, Vote};
+
+/// Clones are the same.
+#[derive(Clone, Default)]
+pub(super) struct Commits {
+    committed: watch::Sender<Option<LogId>>,
+    demand: watch::Sender<Demand>,
+}
+
+/// What ends the delay of a commit notice.
+#[derive(Clone, Copy, Default)]
+struct Demand {
+    /// The newest entry that this controller appended as the leader.
+    appended: u64,
+    /// The newest entry that a request at a follower waits for.
+    awaited: u64,
+}
+
+/// How long a commit notice that no request waits for is held back, so that the next entry can carry it.
+const NOTICE_DELAY: Duration = Duration::from_millis(1);
+
+// === impl Commits ===
+
+impl Commits {
+    /// The newest entry that was committed since this controller started.
+    pub(super) fn committed(&self) -> Option<LogId> {
+        *self.committed.borrow()
+    }
+
+    /// This entry is synced on a quorum.
+    pub(super) fn commit(&self, log_id: LogId) {
+        self.committed.send_replace(Some(log_id));
+    }
+
+    /// The leader's log now ends with this entry.
+    pub(super) fn append(&self, index: u64) {
+        self.demand.send_modify(|demand| demand.appended = index);
+    }
+
+    /// A request at a follower waits for this entry.
+    pub(super) fn expedite(&self, index: u64) {
+        self.demand.send_if_modified(|demand| {
+            let is_newer = index > demand.awaited;
+            demand.awaited = demand.awaited.max(index);
+            is_newer
+        });
+    }
+
+    /// Returns when the leader with this vote may tell a follower of `commit`. Another leader's entry was committed before its term.
+    pub(super) async fn permit(&self, vote: &Vote, commit: Option<LogId>) {
+        if commit.is_some_and(|commit| commit.leader_id == vote.leader_id) {
+            // It cannot fail while `self` holds the sender.
+            let _ = self.committed.subscribe().wait_for(|committed| *committed >= commit).await;
+        }
+    }
+
+    /// Whether a commit notice need not be sent because an entry is about to follow. The follower has the log up to `matched`, and knows
+    /// of the commit of `announced`.
+    pub(super) async fn is_notice_redundant(&self, matched: Option<LogId>, announced: Option<LogId>) -> bool {
+        let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
+        let (matched, announced, mut demand) = (index(matched), index(announced), self.demand.subscribe());
+        let due = demand.wait_for(|demand| demand.appended > matched || demand.awaited > announced);
+        matches!(tokio::time::timeout(NOTICE_DELAY, due).await, Ok(Ok(demand)) if demand.appended > matched)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+
+    fn log_id(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId::new(CommittedLeaderId::new(term, 1.into()), index))
+    }
+
+    #[tokio::test]
+    async fn a_follower_is_not_told_of_a_commit_before_the_leader_has_synced_it() {
+        let (commits, vote) = (Commits::default(), Vote::new_committed(2, 1.into()));
+        let is_permitted = |commit| commits.permit(&vote, commit).now_or_never().is_some();
+        assert!(is_permitted(None) && is_permitted(log_id(1, 7)) && !is_permitted(log_id(2, 8)));
+        commits.commit(log_id(2, 8).unwrap());
+        assert!(is_permitted(log_id(2, 8)) && !is_permitted(log_id(2, 9)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_notice_waits_for_the_next_entry_unless_a_request_waits_for_it() {
+        let commits = Commits::default();
+        let notice = || commits.is_notice_redundant(log_id(1, 5), log_id(1, 4));
+        commits.append(5);
+        assert_eq!(notice().now_or_never(), None);
+        assert!(!notice().await, "it is sent after the delay");
+        commits.expedite(5);
+        assert_eq!(notice().now_or_never(), Some(false));
+        commits.append(6);
+        assert_eq!(notice().now_or_never(), Some(true));
+    }
+}

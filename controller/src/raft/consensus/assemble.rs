@@ -1,0 +1,151 @@
+//! Starts openraft on a log, and the tasks around it.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use berth_process::clock::steady::Steady;
+use berth_process::shutdown::{OnError, Shutdown};
+use tokio::sync::{Mutex, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::super::basis::{Lead, Optimism};
+use super::super::commits::Commits;
+use super::super::directory::{self, Directory};
+use super::super::disk::Disk;
+use super::super::forward::Forwarder;
+use super::super::leadership::{self, Leadership};
+use super::super::network::Network;
+use super::super::overlap::{self, Log, Overlapped};
+use super::super::peers::Peers;
+use super::super::read_index::{self, Rounds};
+use super::super::snapshot_store::SnapshotStore;
+use super::super::state_machine::StateMachine;
+use super::super::{ControllerId, OpenRaft, SnapshotMeta, StartError, submit};
+use super::{Consensus, Inner, Setup};
+use crate::feed;
+
+/// Who a controller is when it starts.
+pub(super) struct Place {
+    pub(super) id: ControllerId,
+    pub(super) peers: Peers,
+    pub(super) generation: u64,
+    pub(super) joining: Option<Vec<String>>,
+    pub(super) disk: Option<Arc<Disk>>,
+}
+
+pub(super) async fn start_with<L: Log>(
+    setup: Setup,
+    place: Place,
+    log: L,
+    (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_model::state::State)>),
+) -> Result<Consensus, StartError> {
+    let Setup { address, config, clock, entropy, peer_key, origin, shutdown, .. } = setup;
+    let Place { id, peers, generation, joining, disk } = place;
+    let stopping = CancellationToken::new();
+    let (publisher, feed) = feed::channel();
+    let commits = Commits::default();
+    let log = Overlapped::new(id, log, commits.clone());
+    let network = Network::new(id, peers.clone(), entropy.clone(), commits.clone());
+    let state_machine = StateMachine::new(id, snapshots, newest, publisher);
+    let openraft_config =
+        config.to_openraft(&entropy).validate().map_err(|error| StartError::Raft(error.to_string()))?;
+    let raft = OpenRaft::new(id, Arc::new(openraft_config), network, log, state_machine).await;
+    let raft = raft.map_err(|fatal| StartError::Raft(fatal.to_string()))?;
+    if overlap::suspend_elections(&raft, id).await {
+        // As long as a follower waits.
+        let (raft, delay) = (raft.clone(), config.election_timeout_max.get() * 2);
+        spawn_until(&stopping, &shutdown, "election-delay", async move {
+            tokio::time::sleep(delay).await;
+            raft.runtime_config().elect(true);
+        });
+    }
+    // A few heartbeats.
+    let lead = Lead { id, metrics: raft.metrics(), commits, silence_max: config.heartbeat.get() * 3 };
+    let optimism = Optimism::new(raft.clone(), config.heartbeat.get());
+
+    let (leading, leadership) = watch::channel(Leadership::default());
+    let (listing, directory) = watch::channel(Directory::default());
+    let admission = submit::admission();
+    let (submitter, submissions) = submit::channel(Arc::clone(&admission));
+    let (forwarder, forwarded) = submit::channel(admission);
+    let (read_index, waiters) = read_index::channel();
+    let (change_index, changing) = read_index::channel();
+    let forwarding = Forwarder {
+        id,
+        peers: peers.clone(),
+        leadership: leadership.clone(),
+        timeout: config.propose_timeout.get(),
+    };
+    let rounds = Rounds {
+        is_for_changes: false,
+        lead: lead.clone(),
+        raft: raft.clone(),
+        peers: peers.clone(),
+        leadership: leadership.clone(),
+        timeout: config.silence_max(),
+    };
+    shutdown.spawn(
+        "leadership",
+        OnError::Shutdown,
+        leadership::follow(
+            (raft.metrics(), raft.server_metrics()),
+            leading,
+            config.clone(),
+            stopping.clone(),
+        ),
+    );
+    spawn_until(&stopping, &shutdown, "directory", directory::follow(raft.server_metrics(), listing));
+    spawn_until(&stopping, &shutdown, "proposals", submit::run(raft.clone(), lead.clone(), submissions));
+    spawn_until(&stopping, &shutdown, "forwarded-proposals", forwarding.run(forwarded));
+    let changes = Rounds { is_for_changes: true, ..rounds.clone() };
+    spawn_until(&stopping, &shutdown, "change-rounds", changes.run(changing));
+    spawn_until(&stopping, &shutdown, "read-rounds", rounds.run(waiters));
+    let consensus = Consensus(Arc::new(Inner {
+        id,
+        address,
+        config,
+        steady: Steady::new(clock.clone()),
+        clock,
+        entropy,
+        peer_key,
+        raft,
+        feed,
+        peers,
+        leadership,
+        directory,
+        submitter,
+        forwarder,
+        read_index,
+        change_index,
+        lead,
+        optimism,
+        changing_members: Mutex::new(()),
+        disk,
+        generation: AtomicU64::new(generation),
+        seeds: origin.seeds,
+        joining,
+        stopping: stopping.clone(),
+        ending: shutdown.token().clone(),
+    }));
+    spawn_until(&stopping, &shutdown, "membership-changes", consensus.clone().finish_changes());
+    spawn_until(&stopping, &shutdown, "level", consensus.clone().raise_level());
+    let (touch, token) = (consensus.clone().keep_in_touch(), stopping);
+    shutdown.spawn("greetings", OnError::Shutdown, async move {
+        token.run_until_cancelled_owned(touch).await.unwrap_or(Ok(()))
+    });
+    Ok(consensus)
+}
+
+/// A task that ends when consensus stops. Whoever waits for it then learns that it is gone.
+pub(super) fn spawn_until<T>(
+    stopping: &CancellationToken,
+    shutdown: &Shutdown,
+    name: &'static str,
+    task: impl Future<Output = T> + Send + 'static,
+) {
+    let stopping = stopping.clone();
+    shutdown.spawn(name, OnError::Shutdown, async move {
+        stopping.run_until_cancelled_owned(task).await;
+        Ok::<(), StartError>(())
+    });
+}
