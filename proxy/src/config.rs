@@ -36,6 +36,12 @@ pub struct Config {
     /// Write the bound addresses to this file after startup.
     #[arg(long, env = "BERTH_PROXY_READY_FILE")]
     pub ready_file: Option<PathBuf>,
+    /// Simulate this many proxies, which open no listeners and report every target as healthy. For benchmarks only.
+    #[arg(long, env = "BERTH_PROXY_SIM_COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub sim_count: Option<u32>,
+    /// Target group whose updates the simulated proxies count in /metrics.
+    #[arg(long, env = "BERTH_PROXY_SIM_WATCH", value_name = "NAME", requires = "sim_count")]
+    pub sim_watch: Option<String>,
     /// Log level or filter.
     #[arg(long, env = "BERTH_PROXY_LOG", default_value = "info")]
     pub log: String,

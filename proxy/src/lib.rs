@@ -32,6 +32,7 @@ mod http;
 mod limits;
 mod liveness;
 mod metrics;
+mod simulate;
 pub mod threads;
 mod tls;
 pub mod traffic;
@@ -49,6 +50,9 @@ use transport::socket_store::Sockets;
 
 /// Runs the proxy until a signal.
 pub async fn run(config: Config) -> anyhow::Result<()> {
+    if let Some(count) = config.sim_count {
+        return simulate::run(config, count).await;
+    }
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
     let credential = Credential::open(Component::Proxy, &config.identity, &config.data_dir, Clock::system())

@@ -19,6 +19,7 @@ mod network;
 mod placement;
 mod proxy;
 mod registry;
+mod scale;
 mod stacks;
 mod update;
 mod writes;
@@ -53,6 +54,9 @@ async fn main() {
     }
     if is_wanted("metrics") {
         metrics::measure().await;
+    }
+    if is_wanted("scale") {
+        Box::pin(scale::measure()).await;
     }
     if is_wanted("writes") {
         writes::measure().await;

@@ -39,6 +39,7 @@ async fn a_lost_host_is_replaced_and_stops_what_is_superfluous_when_it_is_back()
         Ok(())
     })
     .await;
+    assert_eq!(fleet.instances_declared_lost(), 1);
     // Nobody could tell the lost host: its containers go on.
     assert_eq!(fleet.containers(0).unwrap().len(), 2);
     fleet.heal(lost);

@@ -48,6 +48,7 @@ mod queue;
 mod recovery;
 mod rollback;
 mod rotation;
+mod scale;
 mod scaling;
 mod scheduling;
 mod shop;

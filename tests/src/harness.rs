@@ -24,6 +24,7 @@ pub mod probe;
 pub mod registry;
 pub mod requirement;
 pub mod seaweed;
+pub mod simulation;
 pub mod slot;
 pub mod software;
 pub mod timing;

@@ -15,6 +15,8 @@ use berth_proto::admin::v1::{Controller, ListControllersRequest};
 use berth_proto::capacity::v1::capacity_client::CapacityClient;
 use berth_proto::cloudformation::v1::stacks_client::StacksClient;
 use berth_proto::cloudwatch::v1::metrics_client::MetricsClient;
+use berth_proto::discovery::v1 as discovery;
+use berth_proto::ec2::v1::security_groups_client::SecurityGroupsClient;
 use berth_proto::ecr::v1::registries_client::RegistriesClient;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::elb::v2::listeners_client::ListenersClient;
@@ -74,6 +76,16 @@ pub struct Api {
     pub rules: RulesClient<Signed>,
     /// What they forward to.
     pub target_groups: TargetGroupsClient<Signed>,
+    /// The rules of listeners.
+    pub rules: RulesClient<Signed>,
+    /// Security groups.
+    pub security_groups: SecurityGroupsClient<Signed>,
+    /// Cloud Map's namespaces.
+    pub namespaces: discovery::namespaces_client::NamespacesClient<Signed>,
+    /// Cloud Map's services.
+    pub discovery_services: discovery::services_client::ServicesClient<Signed>,
+    /// Cloud Map's instances.
+    pub discovery_instances: discovery::instances_client::InstancesClient<Signed>,
     /// Tasks.
     pub tasks: TasksClient<Signed>,
     /// Container instances.
@@ -124,6 +136,20 @@ impl Api {
             rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
+            rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
+            security_groups: SecurityGroupsClient::with_interceptor(channel.clone(), signer.clone()),
+            namespaces: discovery::namespaces_client::NamespacesClient::with_interceptor(
+                channel.clone(),
+                signer.clone(),
+            ),
+            discovery_services: discovery::services_client::ServicesClient::with_interceptor(
+                channel.clone(),
+                signer.clone(),
+            ),
+            discovery_instances: discovery::instances_client::InstancesClient::with_interceptor(
+                channel.clone(),
+                signer.clone(),
+            ),
             tasks: TasksClient::with_interceptor(channel.clone(), signer.clone()),
             instances: ContainerInstancesClient::with_interceptor(channel.clone(), signer.clone()),
             registries: RegistriesClient::with_interceptor(channel.clone(), signer.clone()),

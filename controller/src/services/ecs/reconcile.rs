@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use berth_model::change::Change;
+use berth_model::command::Command;
 use berth_model::core::id::{ClusterName, Ids, InstanceId, ServiceKey};
 use berth_model::core::time::Timestamp;
 use berth_model::ecs;
@@ -165,6 +166,11 @@ fn plan_queue(context: &Context, view: &State, cluster: &ClusterName, now: Times
 fn plan_instances(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
     let (silent, returned) = (context.liveness)(view);
     let mut plan = ecs::plan::instance::plan(view, &silent, now, &context.policy);
+    for command in &plan.commands {
+        if let Command::SetInstanceConnected { id, connected: false } = command {
+            tracing::info!(container_instance = %id, "declaring a container instance lost");
+        }
+    }
     plan.commands.extend(ecs::plan::instance::returned(view, &returned, now));
     plan
 }

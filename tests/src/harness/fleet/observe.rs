@@ -47,6 +47,14 @@ impl Fleet {
         self.seat(member).daemon.log()
     }
 
+    /// How many instances were declared lost at any time, according to the controllers' logs.
+    #[must_use]
+    pub fn instances_declared_lost(&self) -> usize {
+        let logs: String = self.controllers.iter().map(|seat| seat.daemon.log()).collect();
+        let lines = logs.lines().filter_map(|line| line.split_once("declaring a container instance lost"));
+        lines.map(|(_, fields)| fields).collect::<BTreeSet<_>>().len()
+    }
+
     /// The process of a member; nothing when it does not run.
     #[must_use]
     pub fn pid(&self, member: Member) -> Option<u32> {

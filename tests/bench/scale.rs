@@ -1,0 +1,198 @@
+//! What a fleet costs its three controllers, with task addresses, DNS names, metrics and a proxy on every host.
+//!
+//! `harness::simulation` says what is simulated, and its `workload` what runs. `BERTH_SCALE_HOSTS` lists the sizes (100,1000),
+//! `BERTH_SCALE_IDLE_SECONDS` is the length of the idle phase (60), and `BERTH_SCALE_TIMEOUT_SECONDS` limits each step (300).
+
+mod meter;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use berth_process::clock::Clock;
+use berth_tests::harness::fleet::{Fleet, Member};
+use berth_tests::harness::simulation::{Simulation, TASKS_PER_SERVICE};
+use berth_tests::harness::wait::{throughout, try_until};
+use tokio::time::Instant;
+
+use meter::Meter;
+
+const TASKS_PER_HOST: usize = 30;
+const CHANGES: usize = 5;
+/// For the work that deployments leave behind.
+const SETTLE: Duration = Duration::from_secs(5);
+/// Longer than the heartbeat timeout, so that a host that is going to be declared lost has been.
+const AFTERMATH: Duration = Duration::from_secs(12);
+/// For the whole run of one size.
+const LIMIT: Duration = Duration::from_secs(3_600);
+const MEGABYTE: f64 = 1e6;
+
+/// The run of one size.
+struct Run {
+    simulation: Simulation,
+    hosts: usize,
+    timeout: Duration,
+    figures: Figures,
+}
+
+/// Names and values, in the order in which they were measured.
+type Figures = Vec<(&'static str, f64)>;
+
+pub(crate) async fn measure() {
+    // The benchmark copies a socket of every host when it disconnects them.
+    berth_process::files::open_as_many_as_allowed();
+    let sizes = std::env::var("BERTH_SCALE_HOSTS").unwrap_or_else(|_| "100,1000".to_owned());
+    let mut columns = Vec::new();
+    for size in sizes.split(',') {
+        let hosts = size.trim().parse().expect("BERTH_SCALE_HOSTS is a list of numbers");
+        match Box::pin(run(hosts)).await {
+            Ok(figures) => columns.push((hosts, figures)),
+            Err(error) => panic!("scale, {hosts} hosts: {error:#}"),
+        }
+    }
+    print_table(&columns);
+}
+
+async fn run(hosts: usize) -> Result<Figures> {
+    let (began, timeout) = (Instant::now(), seconds("BERTH_SCALE_TIMEOUT_SECONDS", 300)?);
+    let fleet = Fleet::builder().agents(0).limit(LIMIT).start().await;
+    let services = hosts * TASKS_PER_HOST / TASKS_PER_SERVICE;
+    let step = |step: &str| progress(hosts, &format!("{step} after {:.0?}", began.elapsed()));
+    let simulation = Box::pin(Simulation::start(fleet, (hosts, services), timeout, step)).await?;
+    let mut run = Run { simulation, hosts, timeout, figures: Vec::new() };
+    run.record("set-up, s", began.elapsed().as_secs_f64());
+    pause(SETTLE).await;
+    run.idle().await.context("idle")?;
+    Box::pin(run.changes()).await.context("one change")?;
+    Box::pin(run.reconnect()).await.context("all hosts reconnect")?;
+    Box::pin(run.fail_over()).await.context("leader killed")?;
+    run.count_damage().await?;
+    Ok(run.figures)
+}
+
+// === impl Run ===
+
+impl Run {
+    /// The default length includes one collection of metrics, which happens every minute.
+    async fn idle(&mut self) -> Result<()> {
+        let leader = self.simulation.fleet.leader().await;
+        let meter = Meter::start(&self.simulation)?;
+        pause(seconds("BERTH_SCALE_IDLE_SECONDS", 60)?).await;
+        let used = meter.read(&self.simulation)?;
+        self.record("idle: CPU of all controllers, % of a core", used.percent(used.all_controllers()));
+        self.record("idle: CPU of the leader, %", used.percent(used.controllers[leader]));
+        self.record("idle: traffic, kB/s", used.bytes / used.seconds / 1e3);
+        let memory = |number| mib(self.simulation.fleet.memory_kib(Member::Controller(number % 3)));
+        let (of_leader, of_follower) = (memory(leader), memory(leader + 1).max(memory(leader + 2)));
+        self.record("memory of the leader, MiB", of_leader);
+        self.record("memory of the larger follower, MiB", of_follower);
+        self.record("one proxy: idle CPU, %", used.percent(used.whole_proxy));
+        self.record("one proxy: memory, MiB", mib(self.simulation.whole_proxy.memory_kib()));
+        self.record("simulators: idle CPU, %", used.percent(used.simulators));
+        let simulators = mib(self.simulation.agents.memory_kib()) + mib(self.simulation.proxies.memory_kib());
+        self.record("simulators: memory, MiB", simulators);
+        Ok(())
+    }
+
+    async fn changes(&mut self) -> Result<()> {
+        let (mut routes, mut names) = (Vec::new(), Vec::new());
+        for _ in 0..CHANGES {
+            routes.push(self.simulation.change_route().await?);
+            names.push(self.simulation.change_name().await?);
+        }
+        routes.sort();
+        names.sort();
+        self.record("a new target reaches all proxies, median, ms", millis(routes[CHANGES / 2]));
+        self.record("a new target reaches all proxies, worst, ms", millis(routes[CHANGES - 1]));
+        self.record("a new DNS record reaches all agents, median, ms", millis(names[CHANGES / 2]));
+        Ok(())
+    }
+
+    /// CPU and bytes are counted until every host is up to date.
+    async fn reconnect(&mut self) -> Result<()> {
+        let (meter, began_ms) = (Meter::start(&self.simulation)?, Clock::system().unix_ms());
+        let closed = self.simulation.disconnect_all()?;
+        ensure!(closed >= 2 * self.hosts, "only {closed} connections for {} hosts", self.hosts);
+        let converged = self.simulation.change_all(began_ms).await?;
+        let used = meter.read(&self.simulation)?;
+        self.record("all hosts reconnect: all are up to date, ms", millis(converged));
+        self.record("all hosts reconnect: CPU of all controllers, s", used.all_controllers());
+        self.record("all hosts reconnect: traffic, MB", used.bytes / MEGABYTE);
+        self.record("all hosts reconnect: CPU of the simulators, s", used.simulators);
+        self.aftermath().await
+    }
+
+    async fn fail_over(&mut self) -> Result<()> {
+        let leader = self.simulation.fleet.leader().await;
+        let (began, began_ms) = (Instant::now(), Clock::system().unix_ms());
+        self.simulation.fleet.kill(Member::Controller(leader));
+        let meter = Meter::start(&self.simulation)?;
+        try_until(self.timeout, async || self.simulation.fleet.register("write", "1", &[]).await).await?;
+        let writable = began.elapsed();
+        let converged = self.simulation.change_all(began_ms).await?;
+        let used = meter.read(&self.simulation)?;
+        self.record("leader killed: first write, ms", millis(writable));
+        self.record("leader killed: all hosts are up to date, ms", millis(converged));
+        self.record("leader killed: CPU of the controllers, s", used.all_controllers());
+        self.aftermath().await
+    }
+
+    async fn aftermath(&self) -> Result<()> {
+        pause(AFTERMATH).await;
+        self.simulation.workload.await_steady(&self.simulation.fleet.api(), self.timeout).await
+    }
+
+    /// No host or task ever failed, and one leader was killed.
+    async fn count_damage(&mut self) -> Result<()> {
+        let fleet = &self.simulation.fleet;
+        let leader = Member::Controller(fleet.leader().await);
+        let lost = fleet.instances_declared_lost() as f64;
+        let stopped = fleet.metric(leader, "berth_tasks_stopped").await?;
+        let terms = fleet.metric(leader, "berth_raft_term").await?;
+        self.record("whole run: hosts wrongly declared lost", lost);
+        self.record("whole run: tasks stopped", stopped);
+        self.record("whole run: Raft terms (2 without extra elections)", terms);
+        Ok(())
+    }
+
+    fn record(&mut self, name: &'static str, value: f64) {
+        progress(self.hosts, &format!("{name}: {value:.1}"));
+        self.figures.push((name, value));
+    }
+}
+
+/// One column for each size, and the ratio of the last to the first.
+#[expect(clippy::print_stdout, reason = "figures are what it is run for")]
+fn print_table(columns: &[(usize, Figures)]) {
+    let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };
+    let sizes: String = columns.iter().map(|(hosts, _)| format!(" {hosts:>10}")).collect();
+    println!("{:<52}{sizes} {:>7}", "scale: hosts", "ratio");
+    for (row, (name, base)) in first.iter().enumerate() {
+        let values: String =
+            columns.iter().map(|(_, figures)| format!(" {:>10.1}", figures[row].1)).collect();
+        let ratio = if *base > 0.0 { format!("{:.1}", last[row].1 / base) } else { "-".to_owned() };
+        println!("{name:<52}{values} {ratio:>7}");
+    }
+}
+
+/// A run takes minutes, and one that fails has still shown what it measured.
+#[expect(clippy::print_stderr, reason = "progress is for the person who waits")]
+fn progress(hosts: usize, text: &str) {
+    eprintln!("scale, {hosts} hosts: {text}");
+}
+
+async fn pause(period: Duration) {
+    throughout("time passes", period, async || Ok(())).await;
+}
+
+fn seconds(variable: &str, default: u64) -> Result<Duration> {
+    let given = std::env::var(variable).ok().map(|text| text.parse()).transpose();
+    Ok(Duration::from_secs(given.with_context(|| format!("read {variable}"))?.unwrap_or(default)))
+}
+
+fn millis(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
+}
+
+fn mib(kib: Option<u64>) -> f64 {
+    kib.unwrap_or(0) as f64 / 1024.0
+}

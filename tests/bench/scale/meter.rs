@@ -1,0 +1,85 @@
+//! What the processes of a simulation consume between two moments.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use berth_tests::harness::fleet::Member;
+use berth_tests::harness::simulation::Simulation;
+use tokio::time::Instant;
+
+/// The unit of times in `/proc`. Source: proc(5), `USER_HZ`.
+const TICK: Duration = Duration::from_millis(10);
+
+/// The counters at one moment.
+pub(super) struct Meter {
+    at: Instant,
+    totals: Usage,
+}
+
+/// CPU time in seconds, and bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    pub(super) seconds: f64,
+    pub(super) controllers: [f64; 3],
+    /// The processes of all agents and of all proxies but one.
+    pub(super) simulators: f64,
+    pub(super) whole_proxy: f64,
+    /// All that crossed the loopback interface, with TLS and TCP/IP headers.
+    pub(super) bytes: f64,
+}
+
+// === impl Meter ===
+
+impl Meter {
+    pub(super) fn start(simulation: &Simulation) -> Result<Self> {
+        let controller = |number| cpu_seconds(simulation.fleet.pid(Member::Controller(number)));
+        let totals = Usage {
+            seconds: 0.0,
+            controllers: [controller(0)?, controller(1)?, controller(2)?],
+            simulators: cpu_seconds(simulation.agents.pid())? + cpu_seconds(simulation.proxies.pid())?,
+            whole_proxy: cpu_seconds(simulation.whole_proxy.pid())?,
+            bytes: loopback_bytes()?,
+        };
+        Ok(Self { at: Instant::now(), totals })
+    }
+
+    /// What was used since the start.
+    pub(super) fn read(&self, simulation: &Simulation) -> Result<Usage> {
+        let (now, before) = (Self::start(simulation)?.totals, &self.totals);
+        Ok(Usage {
+            seconds: self.at.elapsed().as_secs_f64(),
+            controllers: std::array::from_fn(|number| now.controllers[number] - before.controllers[number]),
+            simulators: now.simulators - before.simulators,
+            whole_proxy: now.whole_proxy - before.whole_proxy,
+            bytes: now.bytes - before.bytes,
+        })
+    }
+}
+
+// === impl Usage ===
+
+impl Usage {
+    pub(super) fn all_controllers(&self) -> f64 {
+        self.controllers.iter().sum()
+    }
+
+    /// CPU time as a percentage of one core.
+    pub(super) fn percent(&self, cpu_seconds: f64) -> f64 {
+        100.0 * cpu_seconds / self.seconds
+    }
+}
+
+/// User and system time, including that of threads that have exited. Zero for a process that was killed.
+fn cpu_seconds(pid: Option<u32>) -> Result<f64> {
+    let Some(pid) = pid else { return Ok(0.0) };
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let fields = stat.rsplit_once(") ").context("a process name in /proc/PID/stat")?.1.split(' ');
+    let ticks = fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?;
+    Ok(ticks * TICK.as_secs_f64())
+}
+
+fn loopback_bytes() -> Result<f64> {
+    let devices = std::fs::read_to_string("/proc/net/dev")?;
+    let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
+    Ok(counters.and_then(|line| line.split_whitespace().next()).context("lo in /proc/net/dev")?.parse()?)
+}

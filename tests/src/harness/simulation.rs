@@ -1,0 +1,238 @@
+//! Three real controllers and any number of simulated hosts, each with an agent session and a proxy session.
+//!
+//! One process runs all agents (`berth-agent --sim-full`). One runs all proxies but the last (`berth-proxy --sim-count`), and a
+//! third runs that one, which builds the whole routing table as a real proxy does. No task address is ever contacted.
+
+mod workload;
+
+use std::fs::read_dir;
+use std::net::{Shutdown, TcpStream};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use berth_process::clock::Clock;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+
+use super::daemon::{Daemon, Place};
+use super::fleet::Fleet;
+use super::wait::try_until;
+use super::{binary, http};
+
+pub use workload::{TASKS_PER_SERVICE, Workload};
+
+/// The prefix of the hosts' names, by which a controller matches a proxy with its instance.
+const HOST: &str = "sim";
+
+/// See the module.
+#[derive(Debug)]
+pub struct Simulation {
+    /// The process of all agents.
+    pub agents: Daemon,
+    /// The process of all proxies but one.
+    pub proxies: Daemon,
+    /// The process of the proxy that has the whole table.
+    pub whole_proxy: Daemon,
+    /// The controllers.
+    pub fleet: Fleet,
+    /// The services.
+    pub workload: Workload,
+    hosts: usize,
+    timeout: Duration,
+    targets: usize,
+    records: usize,
+}
+
+// === impl Simulation ===
+
+impl Simulation {
+    /// Starts three hosts or more beside the controllers of a fleet without agents, and runs the services on them. Each step
+    /// may take `timeout`, and is passed to `progress` when it is done.
+    ///
+    /// # Errors
+    /// When a step fails or times out. The error says how far it got.
+    pub async fn start(
+        fleet: Fleet,
+        (hosts, services): (usize, usize),
+        timeout: Duration,
+        progress: impl Fn(&str),
+    ) -> Result<Self> {
+        ensure!(hosts >= 3, "each of the three zones needs a host");
+        let mut workload = Box::pin(Workload::prepare(&fleet.api(), services, timeout)).await?;
+        progress("load balancers, namespaces, security groups and task definitions are created");
+        // Room for 36 tasks on each host.
+        let flags = format!(
+            "--runtime sim --sim-full --sim-count {hosts} --host-name {HOST} --zone a,b,c --cpu-units 4608 --sim-watch {}",
+            workload::WATCHED_NAME
+        );
+        let agents = spawn(&fleet, "agents", "agent", &flags).await?;
+        try_until(timeout, async || {
+            let registered = fleet.api().cluster().await?.registered_container_instances_count();
+            ensure!(usize::try_from(registered)? == hosts, "{registered} of {hosts} hosts are registered");
+            Ok(())
+        })
+        .await?;
+        progress("hosts are registered");
+        Box::pin(workload.create_services(&fleet.api(), timeout)).await?;
+        progress("services are created");
+        let watch = format!("--sim-watch {}", workload::WATCHED_GROUP);
+        let flags = format!("--sim-count {} --host-name {HOST} {watch}", hosts - 1);
+        let proxies = spawn(&fleet, "proxies", "proxy", &flags).await?;
+        let flags = format!("--sim-count 1 --host-name {HOST}-{} {watch}", hosts - 1);
+        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await?;
+        workload.await_tasks(&fleet.api(), timeout).await?;
+        progress("tasks are running");
+        let (targets, records) = (0, 0);
+        let mut simulation =
+            Self { agents, proxies, whole_proxy, fleet, workload, hosts, timeout, targets, records };
+        simulation.change_all(Clock::system().unix_ms()).await?;
+        progress("proxies and agents are up to date");
+        simulation.workload.await_steady(&simulation.fleet.api(), timeout).await?;
+        progress("deployments are complete and targets are healthy");
+        Ok(simulation)
+    }
+
+    /// Registers a target. Returns the time from the request until the last proxy had it.
+    ///
+    /// # Errors
+    /// When it does not reach all of them in time.
+    pub async fn change_route(&mut self) -> Result<Duration> {
+        let began_ms = Clock::system().unix_ms();
+        self.add_target().await?;
+        Ok(between(began_ms, self.await_proxies().await?))
+    }
+
+    /// Registers a Cloud Map instance. Returns the time from the request until the last agent had its DNS record.
+    ///
+    /// # Errors
+    /// When it does not reach all of them in time.
+    pub async fn change_name(&mut self) -> Result<Duration> {
+        let began_ms = Clock::system().unix_ms();
+        self.add_record().await?;
+        Ok(between(began_ms, self.await_agents().await?))
+    }
+
+    /// Makes both changes, which only a host with two working and up-to-date sessions receives. Returns the time from
+    /// `since_ms` until the last host had them.
+    ///
+    /// # Errors
+    /// When they do not reach all hosts in time.
+    pub async fn change_all(&mut self, since_ms: i64) -> Result<Duration> {
+        self.add_target().await?;
+        self.add_record().await?;
+        Ok(between(since_ms, self.await_proxies().await?.max(self.await_agents().await?)))
+    }
+
+    /// Closes every connection from a simulated host to a controller, and returns how many there were.
+    ///
+    /// # Errors
+    /// When this process may not access the sockets of its children.
+    pub fn disconnect_all(&self) -> Result<usize> {
+        let controllers: Vec<&str> =
+            (0..self.fleet.controllers()).map(|number| self.fleet.controller_address(number)).collect();
+        let mut connections = Vec::new();
+        for daemon in [&self.agents, &self.proxies, &self.whole_proxy] {
+            connections.extend(connections_to(&controllers, daemon)?);
+        }
+        Ok(connections.iter().filter(|connection| connection.shutdown(Shutdown::Both).is_ok()).count())
+    }
+
+    /// Stops the hosts and then the controllers, whose logs are checked.
+    ///
+    /// # Panics
+    /// When a process does not exit cleanly.
+    pub async fn finish(mut self) {
+        for daemon in [&mut self.whole_proxy, &mut self.proxies, &mut self.agents] {
+            let status = daemon.terminate(self.timeout).await.expect("a simulator exits");
+            assert!(status.success(), "{} exited with {status}:\n{}", daemon.name(), daemon.log_tail());
+        }
+        self.fleet.finish().await;
+    }
+
+    async fn add_target(&mut self) -> Result<()> {
+        self.targets += 1;
+        self.workload.add_target(&self.fleet.api(), self.targets, self.timeout).await
+    }
+
+    async fn add_record(&mut self) -> Result<()> {
+        self.records += 1;
+        self.workload.add_record(&self.fleet.api(), self.records, self.timeout).await
+    }
+
+    async fn await_proxies(&self) -> Result<i64> {
+        self.await_watched("proxies", &[&self.proxies, &self.whole_proxy], self.targets).await
+    }
+
+    async fn await_agents(&self) -> Result<i64> {
+        self.await_watched("agents", &[&self.agents], self.records).await
+    }
+
+    /// When the last host saw the watched group or name grow to this size. The simulators record the time, so it does not
+    /// depend on how often they are polled.
+    async fn await_watched(&self, what: &str, daemons: &[&Daemon], size: usize) -> Result<i64> {
+        try_until(self.timeout, async || {
+            let (mut reached, mut at_ms) = (0, 0);
+            for daemon in daemons {
+                let address = daemon.served("ops").context("it serves no metrics")?;
+                let metrics = http::get_patiently(address.parse()?, "/metrics").await?;
+                reached += gauge(&metrics, &format!("berth_sim_watched_hosts{{size=\"{size}\"}}"));
+                at_ms = at_ms.max(gauge(&metrics, "berth_sim_watched_at_ms"));
+            }
+            ensure!(
+                usize::try_from(reached)? == self.hosts,
+                "a change reached {reached} of {} {what}",
+                self.hosts
+            );
+            Ok(at_ms)
+        })
+        .await
+    }
+}
+
+async fn spawn(fleet: &Fleet, name: &str, component: &str, flags: &str) -> Result<Daemon> {
+    let dir = fleet.scratch(name);
+    std::fs::create_dir_all(&dir)?;
+    let controllers: Vec<&str> =
+        (0..fleet.controllers()).map(|number| fleet.controller_address(number)).collect();
+    let common = [
+        ("--identity", fleet.scratch(&format!("identity/{component}.json")).display().to_string()),
+        ("--controllers", controllers.join(",")),
+        ("--data-dir", dir.join("data").display().to_string()),
+        ("--ops-listen", "127.0.0.1:0".to_owned()),
+        ("--log", "warn".to_owned()),
+    ];
+    let common = common.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+    let arguments = common.chain(flags.split_whitespace().map(str::to_owned)).collect();
+    let mut daemon = Daemon::new(name, binary::path(&format!("berth-{component}"))?, arguments, &dir);
+    daemon.spawn(&Place::Here)?;
+    daemon.ready().await?;
+    Ok(daemon)
+}
+
+/// Copies of the sockets that connect a child process to these addresses.
+fn connections_to(addresses: &[&str], daemon: &Daemon) -> Result<Vec<TcpStream>> {
+    let pid = daemon.pid().with_context(|| format!("{} is not running", daemon.name()))?;
+    let child = pidfd_open(Pid::from_raw(i32::try_from(pid)?).context("a process ID")?, PidfdFlags::empty())?;
+    let mut connections = Vec::new();
+    for entry in read_dir(format!("/proc/{pid}/fd"))? {
+        let number = entry?.file_name().to_string_lossy().parse()?;
+        let socket = match pidfd_getfd(&child, number, PidfdGetfdFlags::empty()) {
+            Ok(copy) => TcpStream::from(copy),
+            // It was closed meanwhile.
+            Err(rustix::io::Errno::BADF) => continue,
+            Err(error) => return Err(error).with_context(|| format!("copy a socket of {}", daemon.name())),
+        };
+        if socket.peer_addr().is_ok_and(|peer| addresses.contains(&peer.to_string().as_str())) {
+            connections.push(socket);
+        }
+    }
+    Ok(connections)
+}
+
+fn gauge(metrics: &str, name: &str) -> i64 {
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.and_then(|value| value.parse().ok()).unwrap_or(0)
+}
+
+fn between(from_ms: i64, to_ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(to_ms - from_ms).unwrap_or(0))
+}
