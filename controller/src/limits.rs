@@ -118,9 +118,9 @@ pub const ENTRY_BYTES: usize = 1 << 18;
 /// Commands of one log entry; what arrives beyond goes into the next.
 pub const ENTRY_COMMANDS: usize = 512;
 
-/// Log entries that the leader hands to openraft before the first of them is applied. While one is on its way to the
-/// disks the next gathers, so a few are enough; more would only make entries smaller.
-pub const ENTRIES_IN_FLIGHT: usize = 4;
+/// Log entries that the leader hands to openraft before the first of them is applied. A follower has one message in flight,
+/// so one entry on its way and one ready keep it busy; more would only make entries smaller.
+pub const ENTRIES_IN_FLIGHT: usize = 2;
 
 /// How long the answer to a call is waited for after the term of the leader that it went to. Most say at once that nothing
 /// was done, or cannot be reached, which is an outcome; without an answer it is unknown.
@@ -131,7 +131,7 @@ pub const LAST_WORD: Duration = Duration::from_millis(250);
 pub const FORWARD_COMMANDS: usize = 64;
 
 /// Calls with commands to the leader at a time; what arrives meanwhile gathers for the next.
-pub const FORWARDS_IN_FLIGHT: usize = 16;
+pub const FORWARDS_IN_FLIGHT: usize = 4;
 
 /// Proposals that one controller waits for, its own and forwarded ones; beyond it, new ones are refused as overloaded.
 pub const PROPOSALS_IN_FLIGHT: usize = 8_192;

@@ -82,7 +82,6 @@ mod submit;
 #[cfg(test)]
 pub(crate) mod tests;
 mod vote_store;
-pub(crate) mod tune;
 
 pub use basis::Condition;
 pub use config::Config;

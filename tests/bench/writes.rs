@@ -68,9 +68,8 @@ pub(crate) async fn measure() {
     let pids = (0..3).filter_map(|number| fleet.pid(Member::Controller(number))).collect();
     let connections = connections(&fleet).await.expect("a controller leads");
     let mut stores = vec![Store { name: "Berth", connections, pids, written: Arc::default() }];
-    let env = |name: &str, default: &str| std::env::var_os(name).and_then(|it| it.into_string().ok()).unwrap_or_else(|| default.to_owned());
     let mut running = Vec::new();
-    for (name, has_tls) in [("etcd", true), ("etcd without TLS", false)].into_iter().take(env("T_ETCD", "2").parse().expect("n")) {
+    for (name, has_tls) in [("etcd", true), ("etcd without TLS", false)] {
         let etcd = Etcd::start(dir, has_tls).await.expect("etcd runs");
         let connections = etcd.connections(CONNECTIONS).await.expect("etcd has a leader");
         stores.push(Store { name, connections, pids: etcd.pids(), written: Arc::default() });
@@ -81,16 +80,9 @@ pub(crate) async fn measure() {
         write(store, 0..64, |written| written < NAMES).await.expect("every name is written to");
     }
     tokio::time::sleep(PAUSE).await;
-    for variant in env("T_VARIANTS", "").split_whitespace() {
-        let first = &stores[0];
-        let store = Store { name: variant.to_owned().leak(), connections: first.connections.clone(), pids: first.pids.clone(), written: Arc::clone(&first.written) };
-        stores.push(store);
-    }
-    for (number, (load, clients)) in LOADS.into_iter().enumerate() {
-        if !env("T_LOADS", "012").contains(&number.to_string()) { continue; }
-        report("begin", load);
+    for (load, clients) in LOADS {
         let mut rounds: Vec<Vec<Round>> = stores.iter().map(|_| Vec::new()).collect();
-        for _ in 0..env("T_ROUNDS", &ROUNDS.to_string()).parse().expect("n") {
+        for _ in 0..ROUNDS {
             for (store, rounds) in stores.iter().zip(&mut rounds) {
                 rounds.push(round(store, clients.clone()).await.expect("every write succeeds"));
             }
@@ -132,10 +124,8 @@ fn name(number: usize) -> String {
 }
 
 async fn round(store: &Store, clients: Range<usize>) -> Result<Round> {
-    if let Some(path) = std::env::var_os("T_FILE") { std::fs::write(path, store.name)?; tokio::time::sleep(Duration::from_millis(60)).await; }
-    let length = std::env::var_os("T_MS").and_then(|it| it.to_str()?.parse().ok()).map_or(ROUND, Duration::from_millis);
     let (began, cpu_before) = (Instant::now(), cpu(&store.pids)?);
-    let latencies = write(store, clients, move |_| began.elapsed() < length).await?;
+    let latencies = write(store, clients, move |_| began.elapsed() < ROUND).await?;
     let (count, elapsed) = (f64::from(u32::try_from(latencies.len())?), began.elapsed());
     tokio::time::sleep(PAUSE).await;
     let cpu_us = (cpu(&store.pids)? - cpu_before).as_secs_f64() * 1e6 / count;

@@ -112,7 +112,7 @@ impl Optimism {
             let follows = metrics.state != ServerState::Leader && metrics.current_leader.is_some();
             follows && metrics.last_log_index <= Some(view.revision())
         };
-        if !is_quiet || super::tune::tune("l", 1) == 0 {
+        if !is_quiet {
             return false;
         }
         // openraft sends a heartbeat every one and a half intervals.

@@ -118,7 +118,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         let (timeout, began) = (patience(option.hard_ttl()), Instant::now());
         let is_notice = request.entries.is_empty() && request.leader_commit > self.announced;
         if std::mem::take(&mut self.has_replicated)
-            && is_notice && super::tune::tune("n", 1) == 1
+            && is_notice
             && self.commits.is_notice_redundant(request.prev_log_id, self.announced).await
         {
             // The follower has just acknowledged this very log.

@@ -76,8 +76,7 @@ impl<L: Log> Overlapped<L> {
 
     /// The vote as it outlives a restart.
     fn durable(&self, vote: Vote) -> Vote {
-        if std::env::var_os("T_RESUME").is_some() { return vote; }
- Vote { committed: vote.committed && vote.leader_id.node_id != self.id, ..vote }
+        Vote { committed: vote.committed && vote.leader_id.node_id != self.id, ..vote }
     }
 }
 
@@ -110,10 +109,7 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
 
     /// An earlier release stored a leader's vote as it is.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.log.read_vote().await?.map(|vote| self.durable(vote));
- self.leads = vote.is_some_and(|vote| vote.committed && vote.leader_id.node_id == self.id);
- if self.leads && let Some(committed) = self.log.read_committed().await? { self.commits.commit(committed); }
- Ok(vote)
+        Ok(self.log.read_vote().await?.map(|vote| self.durable(vote)))
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
@@ -133,7 +129,7 @@ impl<L: Log> RaftLogStorage<TypeConfig> for Overlapped<L> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        if !self.leads || super::tune::tune("o", 1) == 0 {
+        if !self.leads {
             return self.log.append(entries, callback).await;
         }
         let entries: Vec<Entry> = entries.into_iter().collect();

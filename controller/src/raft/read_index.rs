@@ -91,7 +91,6 @@ impl Rounds {
     pub(super) async fn run(self, mut waiters: mpsc::Receiver<Waiter>) {
         let mut waiting = Vec::new();
         while waiters.recv_many(&mut waiting, READS_IN_FLIGHT).await > 0 {
-            if super::tune::tune("r", 0) == 1 { tokio::task::yield_now().await; while let Ok(more) = waiters.try_recv() { waiting.push(more); } }
             let index = self.round().await;
             for waiter in waiting.drain(..) {
                 // Who does not wait any more needs no answer.

@@ -103,9 +103,10 @@ where
             // Cancel-safe: a future that is not ready stays in the set.
             Some(()) = in_flight.next() => {}
             // Cancel-safe: nothing is taken unless it is returned.
-            first = next(&mut carried, &mut submissions), if in_flight.len() < super::tune::tune(if bounds.commands == ENTRY_COMMANDS { "e" } else { "f" }, bounds.in_flight) => match first {
+            first = next(&mut carried, &mut submissions), if in_flight.len() < bounds.in_flight => match first {
                 Some(first) => {
- if super::tune::tune("y", 0) == 1 { tokio::task::yield_now().await; }
+                    // This task runs straight after the first submitter. Others that are ready to submit get their turn first.
+                    tokio::task::yield_now().await;
                     let (batch, beyond) = gather(first, &mut submissions, bounds.commands);
                     carried = beyond;
                     in_flight.push(send(batch));

@@ -175,7 +175,7 @@ impl Trail {
 
     /// Notes the activity of a call that has ended, and queues the call if it may be an event.
     pub(super) fn observe(&self, mut call: Call, request: impl FnOnce() -> Option<Bytes>) {
-        if self.0.archive.is_none() || crate::raft::tune::tune("a", 1) == 0 {
+        if self.0.archive.is_none() {
             return;
         }
         call.time_ms = self.0.clock.unix_ms();
