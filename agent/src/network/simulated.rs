@@ -1,7 +1,7 @@
 //! The task network and the resolver of a simulated instance (`--sim-full`). Neither touches the kernel.
 //!
-//! The controllers send such an instance all that they send a real one. It decodes every message, but retains only its own
-//! address block: a thousand copies of the fleet's peers and DNS names would not fit into one process.
+//! The controllers send such an instance all that they send a real one. It retains only its own address block and the
+//! digests that resume a session: a thousand copies of the fleet's peers and DNS names would not fit into one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,6 +13,7 @@ use berth_process::clock::Clock;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::controller_message::Message;
 use berth_proto::ecs::v1 as ecs;
+use berth_proto::rpc::Portable as _;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -80,6 +81,7 @@ impl SimulatedNetwork {
             Some(Message::Network(whole)) => drop(self.block.send_replace(whole.block.parse().ok())),
             Some(Message::NetworkDelta(_)) => {}
             Some(Message::Names(names)) => self.count_watched(names),
+            Some(Message::NamesUpdate(piece)) => self.search(&piece.names),
             _ => return false,
         }
         true
@@ -118,6 +120,16 @@ impl SimulatedNetwork {
         let address = state.pool.take(block, &used, Instant::now())?;
         state.addresses.insert(task_id.to_owned(), address);
         Some(address)
+    }
+
+    /// Decodes only a piece that mentions the watched name. Controllers cut an update between its entries.
+    fn search(&self, piece: &[u8]) {
+        let Some(watched) = &self.watched else { return };
+        if memchr::memmem::find(piece, watched.name.as_bytes()).is_some()
+            && let Ok(names) = wire::Names::read(piece)
+        {
+            self.count_watched(&names);
+        }
     }
 
     fn count_watched(&self, update: &wire::Names) {

@@ -76,8 +76,6 @@ pub struct Api {
     pub rules: RulesClient<Signed>,
     /// What they forward to.
     pub target_groups: TargetGroupsClient<Signed>,
-    /// The rules of listeners.
-    pub rules: RulesClient<Signed>,
     /// Security groups.
     pub security_groups: SecurityGroupsClient<Signed>,
     /// Cloud Map's namespaces.
@@ -136,7 +134,6 @@ impl Api {
             rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
-            rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
             security_groups: SecurityGroupsClient::with_interceptor(channel.clone(), signer.clone()),
             namespaces: discovery::namespaces_client::NamespacesClient::with_interceptor(
                 channel.clone(),
