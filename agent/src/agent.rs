@@ -331,11 +331,15 @@ pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::E
         let run = cleanup::limits::run(runtime.clone(), handle.clone(), shutdown.token().clone());
         shutdown.spawn("task limits", OnError::Shutdown, run);
     }
+    let copies = conduit::Volumes::new(runtime.clone(), pauses, volumes.clone());
+    if !runtime.is_simulated() {
+        shutdown.spawn("volume sweep", OnError::Shutdown, copies.clone().sweep(shutdown.token().clone()));
+    }
     let conduits = Conduits::new(
         handle.clone(),
         runtime.clone(),
         (channels.clone(), signer.clone()),
-        conduit::Volumes::new(runtime.clone(), pauses, volumes.clone()),
+        copies,
         shutdown.child(),
     );
     let session = Session::new(session::Parts {

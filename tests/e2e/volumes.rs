@@ -74,6 +74,12 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
+    fails(&fleet, &["volume", "restore", "rows", &truncated, "--to", &ids[first]], "truncated or").await;
+    until("the failed import leaves no volume", SOON, async || {
+        ensure!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err());
+        Ok(())
+    })
+    .await;
     fleet.berth(&["volume", "restore", "rows", &backup]).await.unwrap();
     assert_eq!(shell(&fleet, LIST).await, (second, content.clone()));
 

@@ -1,13 +1,17 @@
 //! A controller's access to a persistent volume: probe, export, import and removal.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use berth_model::volume::Source;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::volume_access::Action;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::outlet::Outlet;
 use super::{Broken, Ended, Inputs, command};
@@ -15,18 +19,23 @@ use crate::pause::Pauses;
 use crate::runtime::reach::ExecOptions;
 use crate::runtime::{self, Runtime, Status};
 use crate::volume::registry::{Registry, State};
-use crate::volume::toolbox::{IfMissing, Toolbox};
+use crate::volume::tool::EMPTY;
+use crate::volume::toolbox::{self, IfMissing, Toolbox};
 
 /// What a simulated host answers to a probe. All of them share one storage, so a move has nothing to copy.
 const SIMULATED_STORAGE: &str = "simulated 0";
+/// How often the removal of what a failed import left is retried, and how long an attempt may take.
+const SWEEP_PERIOD: Duration = Duration::from_secs(15);
+const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The volumes of this host, as conduits reach them.
+#[derive(Clone)]
 pub struct Volumes {
     runtime: Arc<dyn Runtime>,
     pauses: Arc<Pauses>,
     registry: Registry,
     /// The sources that a request is working on.
-    busy: Mutex<BTreeSet<String>>,
+    busy: Arc<Mutex<BTreeSet<String>>>,
 }
 
 // === impl Volumes ===
@@ -35,7 +44,23 @@ impl Volumes {
     /// The volumes of this runtime.
     #[must_use]
     pub fn new(runtime: Arc<dyn Runtime>, pauses: Arc<Pauses>, registry: Registry) -> Self {
-        Self { runtime, pauses, registry, busy: Mutex::default() }
+        Self { runtime, pauses, registry, busy: Arc::default() }
+    }
+
+    /// Removes the Docker volumes of imports that a crash, a full disk or a failed engine interrupted, until the shutdown.
+    pub async fn sweep(self, token: CancellationToken) -> Result<(), Infallible> {
+        let sweeps = async {
+            loop {
+                let staged = self.registry.staged().await.unwrap_or_default();
+                for source in staged.iter().filter_map(Source::from_message) {
+                    if self.busy.lock().insert(source.as_str().to_owned()) {
+                        self.release(&source).await;
+                    }
+                }
+                tokio::time::sleep(SWEEP_PERIOD).await;
+            }
+        };
+        token.run_until_cancelled(sweeps).await.unwrap_or(Ok(()))
     }
 
     pub(super) async fn serve(
@@ -50,8 +75,52 @@ impl Volumes {
             return Err(failed("another request is still using the volume"));
         }
         let ended = self.act(access.action(), (&volume, &source), inputs, outlet).await;
-        self.busy.lock().remove(source.as_str());
+        self.release(&source).await;
         ended
+    }
+
+    /// Ends the work on a source, which leaves no staged copy behind.
+    async fn release(&self, source: &Source) {
+        if let Ok(Err(error)) = timeout(SWEEP_TIMEOUT, Box::pin(self.remove_staged(source))).await {
+            tracing::info!(
+                ?error,
+                volume = source.as_str(),
+                "cannot remove the volume of a failed import yet"
+            );
+        }
+        self.busy.lock().remove(source.as_str());
+    }
+
+    /// A volume into which somebody else has put files stays.
+    async fn remove_staged(&self, source: &Source) -> Result<(), Broken> {
+        let staged = self.registry.staged().await.map_err(failed)?;
+        if !staged.iter().any(|volume| Source::from_message(volume).as_ref() == Some(source)) {
+            return Ok(());
+        }
+        let (runtime, name) = (&*self.runtime, source.as_str());
+        toolbox::remove_of(runtime, source).await?;
+        if runtime.has_volume(name).await? {
+            let toolbox = Toolbox::start(runtime, &self.pauses, source, IfMissing::Create).await?;
+            let options = ExecOptions { command: toolbox.command("abandon"), ..ExecOptions::default() };
+            let mut streams = runtime.exec(&toolbox.runtime_id, &options).await?;
+            let mut printed = Vec::new();
+            while let Some(Ok((_, bytes))) = streams.output.next().await {
+                printed.extend_from_slice(&bytes);
+            }
+            let code = command::exit_code(runtime, &streams.id).await;
+            toolbox.remove(runtime).await;
+            let printed = String::from_utf8_lossy(&printed);
+            if code != Ok(0) || printed.trim().is_empty() {
+                return Err(failed(format!("the volume tool failed: {}", printed.trim())));
+            }
+            if printed.trim() == EMPTY {
+                runtime.remove_volume(name).await?;
+                if runtime.has_volume(name).await? {
+                    return Err(failed("a container still refers to it"));
+                }
+            }
+        }
+        self.registry.unstage(source).await.map_err(failed)
     }
 
     async fn act(
@@ -86,6 +155,11 @@ impl Volumes {
             return Err(failed("a container is still using the volume"));
         }
         let runtime = &*self.runtime;
+        if let (IfMissing::Create, Source::Docker(name)) = (missing, source)
+            && !runtime.has_volume(name).await?
+        {
+            self.mark(volume, State::Staged).await?;
+        }
         let toolbox = match Toolbox::start(runtime, &self.pauses, source, missing).await {
             Err(runtime::Error::NotFound(_)) if action == Action::Probe => return Ok(0),
             toolbox => toolbox?,

@@ -21,6 +21,8 @@ pub struct Registry(Option<Arc<Mutex<PathBuf>>>);
 /// What a copy is good for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
+    /// The Docker volume was created for an import that has not been committed.
+    Staged,
     /// Its files are being replaced.
     Incomplete,
     /// It was imported, and no task has used it yet.
@@ -55,14 +57,24 @@ impl Registry {
     pub async fn copies(&self) -> io::Result<Vec<PersistentVolume>> {
         let entries = self.update(|entries| Ok(entries.clone())).await?;
         let valid = entries.into_iter().filter(|entry| matches!(entry.state, State::Imported | State::Used));
-        let message = |Entry { cluster, name, source, epoch, .. }| PersistentVolume {
-            cluster,
-            name,
-            source: Some(source.to_message()),
-            epoch,
-            must_exist: true,
-        };
         Ok(valid.map(message).collect())
+    }
+
+    /// The copies in the state [`State::Staged`].
+    pub async fn staged(&self) -> io::Result<Vec<PersistentVolume>> {
+        let entries = self.update(|entries| Ok(entries.clone())).await?;
+        Ok(entries.into_iter().filter(|entry| entry.state == State::Staged).map(message).collect())
+    }
+
+    /// Records that the staged copy in this source is gone. A copy that a task has started on meanwhile keeps its state.
+    pub async fn unstage(&self, source: &Source) -> io::Result<()> {
+        let source = source.clone();
+        self.update(move |entries| {
+            let staged = entries.iter_mut().filter(|it| it.source == source && it.state == State::Staged);
+            staged.for_each(|entry| entry.state = State::Removed);
+            Ok(())
+        })
+        .await
     }
 
     /// Whether the volume's source holds only what an earlier move left behind, and so may be overwritten or removed.
@@ -70,7 +82,7 @@ impl Registry {
         let (source, name) = (Source::from_message(volume), volume.name.clone());
         self.update(move |entries| {
             let same = entries.iter().filter(|it| Some(&it.source) == source.as_ref() && it.state != State::Removed);
-            Ok(matches!(same.collect::<Vec<_>>()[..], [only] if only.name == name && only.state != State::Used))
+            Ok(matches!(same.collect::<Vec<_>>()[..], [only] if only.name == name && !matches!(only.state, State::Used | State::Staged)))
         })
         .await
     }
@@ -123,6 +135,10 @@ impl Registry {
     }
 }
 
+fn message(Entry { cluster, name, source, epoch, .. }: Entry) -> PersistentVolume {
+    PersistentVolume { cluster, name, source: Some(source.to_message()), epoch, must_exist: true }
+}
+
 fn check(entries: &[Entry], volume: &PersistentVolume, state: State) -> io::Result<()> {
     let Some(known) = entries.iter().find(|it| it.cluster == volume.cluster && it.name == volume.name) else {
         return Ok(());
@@ -132,7 +148,9 @@ fn check(entries: &[Entry], volume: &PersistentVolume, state: State) -> io::Resu
     }
     match known.state {
         _ if state != State::Used || !volume.must_exist => Ok(()),
-        State::Incomplete => Err(io::Error::other("a restore was interrupted; restore it again")),
+        State::Staged | State::Incomplete => {
+            Err(io::Error::other("a restore was interrupted; restore it again"))
+        }
         State::Retired | State::Removed => {
             Err(io::Error::other("the copy on this instance is outdated; the volume was moved or deleted"))
         }
@@ -162,6 +180,23 @@ mod tests {
         }
         let released = PersistentVolume { must_exist: false, ..volume(20) };
         registry().mark(&released, State::Used).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_staged_copy_is_neither_used_nor_overwritten_and_is_forgotten_only_while_staged() {
+        let folder = tempfile::tempdir().unwrap();
+        let (registry, source) = (Registry::new(folder.path(), "1"), Source::Docker("db".into()));
+        registry.mark(&volume(5), State::Staged).await.unwrap();
+        assert_eq!(registry.staged().await.unwrap(), [volume(5)]);
+        assert_eq!(registry.copies().await.unwrap(), []);
+        assert!(registry.mark(&volume(6), State::Used).await.is_err());
+        assert!(!registry.is_disposable(&volume(6)).await.unwrap(), "files in it are somebody else's");
+        registry.unstage(&source).await.unwrap();
+        assert_eq!(registry.staged().await.unwrap(), []);
+
+        registry.mark(&volume(7), State::Imported).await.unwrap();
+        registry.unstage(&source).await.unwrap();
+        assert_eq!(registry.copies().await.unwrap(), [volume(7)]);
     }
 
     #[tokio::test]

@@ -18,6 +18,8 @@ use super::tree::{self, STAGING};
 
 /// The agent's first argument when it runs as this tool.
 pub const COMMAND: &str = "volume";
+/// What `abandon` prints if the volume has no files left.
+pub(crate) const EMPTY: &str = "empty";
 /// The only member of the archive of a volume that is a single file.
 const SINGLE_FILE: &str = ".berth-file";
 /// How often an empty line on standard error shows that the tool is alive.
@@ -60,6 +62,10 @@ fn act(action: &str, root: &Path, input: impl Read, mut output: impl Write) -> i
         "import" | "replace" => write!(output, "{}", stage(root, input)?.checksum())?,
         "commit" => commit(root)?,
         "discard" => remove(&staging(root))?,
+        "abandon" => {
+            remove(&staging(root))?;
+            write!(output, "{}", if content(root)?.is_empty() { EMPTY } else { "in use" })?;
+        }
         _ => return Err(io::Error::other(format!("unknown action {action}"))),
     }
     output.flush()

@@ -31,6 +31,7 @@ pub(crate) struct Toolbox {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfMissing {
     Create,
+    /// For actions that only read: the volume is mounted read-only.
     Fail,
 }
 
@@ -41,6 +42,16 @@ pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
             remove(runtime, &container.runtime_id).await;
         }
     }
+}
+
+/// Removes the toolboxes of a source on which no request is working.
+pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<(), Error> {
+    for container in runtime.list().await? {
+        if container.labels.get(label::TOOLBOX).is_some_and(|label| label == source.as_str()) {
+            remove(runtime, &container.runtime_id).await;
+        }
+    }
+    Ok(())
 }
 
 // === impl Toolbox ===
@@ -57,7 +68,7 @@ impl Toolbox {
         let mount = |source: &str| Mount {
             source: source.to_owned(),
             container_path: MOUNT_POINT.to_owned(),
-            read_only: false,
+            read_only: missing == IfMissing::Fail,
         };
         let mut root = MOUNT_POINT.to_owned();
         let runtime_id = if let Source::Path(path) = source {

@@ -58,6 +58,16 @@ fn a_bad_archive_leaves_the_volume_as_it_was() {
 }
 
 #[test]
+fn an_abandoned_import_leaves_only_the_files_of_others() {
+    let (source, target) = (folder_with("rows", "1"), tempfile::tempdir().unwrap());
+    tool("import", target.path(), &tool("export", source.path(), &[]).unwrap()).unwrap();
+    assert_eq!(tool("abandon", target.path(), &[]).unwrap(), EMPTY.as_bytes());
+    assert!(tree::entries(target.path()).unwrap().is_empty());
+    assert_ne!(tool("abandon", source.path(), &[]).unwrap(), EMPTY.as_bytes());
+    assert!(source.path().join("rows").exists());
+}
+
+#[test]
 fn files_and_directories_are_copied_to_paths_that_do_not_exist() {
     let (source, target) = (folder_with("nginx.conf", "events {}"), folder_with("existing.conf", ""));
     let file = source.path().join("nginx.conf");

@@ -24,6 +24,8 @@ const POLL: Duration = Duration::from_millis(200);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The waits before retries. Together they outlast a leader election and an agent's reconnection.
 const RETRY_SECONDS: [u64; 4] = [1, 2, 4, 8];
+/// How long a move waits for its source to come back, to remove the old copy. Tasks already run on the new one.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// An operation that this controller works on.
 pub(super) struct Job {
@@ -143,7 +145,8 @@ impl Job {
             };
             // Without a copy, the source is the only data there is.
             let action = if operation.checksum.is_empty() { Action::Retire } else { Action::Remove };
-            match (retry(|| self.call(from, volume, action, no_input())).await, &volume.source) {
+            let removed = retry_for(CLEANUP_TIMEOUT, || self.call(from, volume, action, no_input())).await;
+            match (removed, &volume.source) {
                 (Err(failure), _) => warnings.push(format!("The old copy was not removed. {failure}.")),
                 (Ok(_), Source::Path(path)) if action == Action::Remove => {
                     warnings.push(format!("The old copy remains at {path} on container instance {from}."));
@@ -287,4 +290,33 @@ async fn retry<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> 
         sleep(Duration::from_secs(seconds)).await;
     }
     attempt().await
+}
+
+async fn retry_for<T, F: Future<Output = Result<T, Failure>>>(
+    timeout: Duration,
+    attempt: impl Fn() -> F,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        match retry(&attempt).await {
+            Err(Failure::Temporary(_)) if Instant::now() < deadline => {}
+            ended => return ended,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cleanup_outlasts_a_reboot_of_the_source_but_not_its_loss() {
+        for (down_s, is_removed) in [(0, true), (120, true), (3_600, false)] {
+            let back = Instant::now() + Duration::from_secs(down_s);
+            let remove = || async move {
+                if Instant::now() >= back { Ok(()) } else { Err(Failure::Temporary(String::new())) }
+            };
+            assert_eq!(retry_for(CLEANUP_TIMEOUT, remove).await.is_ok(), is_removed, "{down_s} s");
+        }
+    }
 }
