@@ -131,6 +131,7 @@ impl Cleanup {
             go_on(self.parts.runtime.remove_volume(volume).await)?;
         }
         let now = self.parts.clock.unix_ms();
+        self.images_at_ms = self.images_at_ms.min(now);
         if is_under_pressure || now - self.images_at_ms >= millis(self.options.image_interval) {
             self.images_at_ms = now;
             self.remove_images(is_under_pressure).await?;
@@ -206,11 +207,12 @@ impl Cleanup {
             Some(ended) => *ended,
             None => {
                 let found = self.parts.runtime.inspect(runtime_id).await?;
-                let ended = found.and_then(|found| found.finished_at_ms).unwrap_or(now);
-                self.ended.insert(runtime_id.to_owned(), ended);
-                ended
+                found.and_then(|found| found.finished_at_ms).unwrap_or(now)
             }
         };
+        // A time in the future was recorded while the clock was ahead. The wait must not grow by that much.
+        let ended = ended.min(now);
+        self.ended.insert(runtime_id.to_owned(), ended);
         Ok(now - ended >= millis(wait))
     }
 

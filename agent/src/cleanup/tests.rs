@@ -143,6 +143,19 @@ async fn a_dead_container_is_kept_for_the_wait_and_then_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_back_does_not_prolong_the_wait() {
+    let mut host = host(Options::default()).await;
+    host.run(1, "sim/exit:0").await;
+    host.cleanup.look().await.unwrap();
+    host.cleanup.parts.clock = Clock::simulated(host.clock.unix_ms() - 86_400_000);
+    host.cleanup.look().await.unwrap();
+    assert_eq!(host.containers().await, 1);
+    pass(Duration::from_secs(3 * 60 * 60)).await;
+    host.cleanup.look().await.unwrap();
+    assert_eq!(host.containers().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_container_that_runs_is_never_removed() {
     let mut host = host(Options { container_wait: Duration::from_secs(1), ..Options::default() }).await;
     host.run(1, "nginx").await;
