@@ -79,8 +79,11 @@ impl Fleet {
         Ok(Calls { at: here(port), ca_pem: authority.certificate_pem, group })
     }
 
-    /// As AWS has what is no text.
-    fn encoded(&self, text: &str) -> Result<String> {
+    /// Base64, as AWS encodes binary fields.
+    ///
+    /// # Errors
+    /// When `base64` fails.
+    pub fn encoded(&self, text: &str) -> Result<String> {
         let file = self.scratch("encoded");
         std::fs::write(&file, text)?;
         output(Command::new("base64").arg("--wrap=0").arg(file))
