@@ -1,5 +1,7 @@
 //! What has to hold for any condition and any request. Asked by a target of `fuzz/`, and by a test.
 
+mod relay;
+
 use http::Request;
 
 use crate::http::escape::Escaper;
@@ -7,6 +9,7 @@ use crate::http::path::{is_plain, loose_readings, normalise};
 use crate::http::pattern::{Case, Patterns};
 use crate::http::rule::Matcher;
 use berth_proto::traffic::v1 as wire;
+pub use relay::relay;
 
 /// Bytes of a pattern: controllers let no longer one through.
 const LONGEST: usize = 128;

@@ -10,6 +10,7 @@ pub(crate) mod parking;
 pub(crate) mod path;
 pub(crate) mod pattern;
 pub(crate) mod pool;
+pub(crate) mod relay;
 pub(crate) mod response;
 pub(crate) mod rule;
 pub(crate) mod server;

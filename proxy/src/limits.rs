@@ -20,6 +20,27 @@ pub(crate) const SOCKET_SAMPLE: Duration = Duration::from_millis(250);
 /// Header fields of an HTTP/1 message; with more, a request gets 431 and a response becomes 502. hyper reserves 64 bytes for each while it parses.
 pub(crate) const HEADERS: usize = 1_000;
 
+/// Header fields of a request that the relay parses; hyper reads one with more.
+pub(crate) const RELAYED_HEADERS: usize = 100;
+
+/// How long the relay waits for the rest of a request before hyper reads it. Many clients write the head and the body separately.
+pub(crate) const GATHER: Duration = Duration::from_millis(10);
+
+/// What the relay reads from a target at a time, and so what it holds for a slow client.
+pub(crate) const READ_BYTES: usize = 256 << 10;
+
+/// Up to this size, the parts of a response are copied into one write. Source: the size of a TLS record.
+pub(crate) const COPIED_BYTES: usize = 16 << 10;
+
+/// What an HTTP/2 connection collects before it has to write.
+pub(crate) const CORKED_BYTES: usize = 64 << 10;
+
+/// A response whose head is still incomplete at this size becomes 502. Source: hyper's default.
+pub(crate) const RESPONSE_HEAD_BYTES: usize = 408 << 10;
+
+/// All chunk extensions of a response, and its trailers; with more, it is cut off. Source: hyper's limits.
+pub(crate) const CHUNK_METADATA_BYTES: usize = 16 << 10;
+
 /// How often expired connections to a target are closed. They are never reused in between.
 pub(crate) const POOL_SWEEP: Duration = Duration::from_secs(1);
 
@@ -80,10 +101,11 @@ pub(crate) const UNREACHABLE_HTTP2: Duration = Duration::from_secs(20);
 /// What an HTTP/2 target may send ahead of the client, per stream.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
-/// How long a client says nothing until its connection is kept without what reads requests.
+/// How long a connection that hyper serves is idle until it returns to the relay, which frees its buffers.
 pub(crate) const QUIET: Duration = Duration::from_millis(500);
 
-/// Clients that are connected at a time; one more is turned away. Each takes 22 KB until it is [`QUIET`] and 2 after, and twice [`HEAD_BYTES`] at most while it asks.
+/// Clients that are connected at a time; one more is turned away. An idle one takes under 2 KB without TLS, or 22 KB until it is [`QUIET`] if
+/// hyper serves it. A request takes a small multiple of [`HEAD_BYTES`] at most.
 const CLIENTS: usize = 50_000;
 
 /// Clients whose datagrams go to a target, each over a socket of its own.

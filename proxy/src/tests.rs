@@ -22,6 +22,7 @@ mod grpc;
 mod http2;
 mod metrics;
 mod parking;
+mod relay;
 mod requests;
 mod rules;
 mod tcp;

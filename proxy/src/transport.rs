@@ -1,5 +1,6 @@
 //! TCP and UDP: listening sockets, relayed connections and their timeouts.
 
+pub(crate) mod cork;
 pub(crate) mod keepalive;
 pub(crate) mod listener;
 pub(crate) mod proxy_protocol;

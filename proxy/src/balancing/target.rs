@@ -1,6 +1,5 @@
 //! One target: its health, its connections, and the requests that are under way there.
 
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,7 +8,6 @@ use std::time::Duration;
 use berth_process::shutdown::Shutdown;
 use berth_proto::traffic::v1::{HealthCheck, TargetHealth, TargetReport};
 use parking_lot::RwLock;
-use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -209,36 +207,6 @@ impl Target {
         self.requests.fetch_add(1, Ordering::SeqCst);
         let busy = Busy(Arc::clone(self));
         (!self.has_left()).then_some(busy)
-    }
-
-    /// A connection, and whether it has had a request before. For a request that must not be repeated it is looked once more whether the target
-    /// has closed it: the runtime reads what has come before it goes on here.
-    pub(crate) async fn connect(
-        &self,
-        connections: &Shutdown,
-        can_repeat: bool,
-        idle_timeout: Duration,
-    ) -> io::Result<(Connection, bool)> {
-        while let Some(mut kept) = self.pool.take() {
-            if !can_repeat {
-                yield_now().await;
-            }
-            if kept.is_ready().await {
-                return Ok((kept, true));
-            }
-        }
-        // Boxed: most requests find one that is kept, and should not carry this with them.
-        let is_judged = self.judge.is_some();
-        let kind = (self.check.protocol(), &self.way, is_judged);
-        let made = Box::pin(Connection::open(self.address, kind, connections)).await;
-        if let (Some(judge), Err(_)) = (&self.judge, &made) {
-            judge.note(false);
-        }
-        let made = made?;
-        if let Some(same) = made.shared() {
-            self.keep(same, idle_timeout);
-        }
-        Ok((made, false))
     }
 
     /// Keeps a connection whose answer was read to its end.

@@ -15,7 +15,7 @@ use rustls::{CipherSuite, ProtocolVersion, ServerConnection};
 use tokio::time::Instant;
 
 use crate::balancing::target::Target;
-use crate::http::headers::{Origin, is_grpc, upgrade};
+use crate::http::headers::{Origin, TRACE, is_grpc, upgrade};
 use crate::http::rule::{Action, Rule, host, without_port};
 use crate::traffic::Traffic;
 
@@ -153,8 +153,8 @@ impl Record {
     }
 
     /// A rule is about it.
-    pub(crate) fn ruled(&mut self, rule: &Rule, trace: &str) {
-        trace.clone_into(&mut self.trace);
+    pub(crate) fn ruled(&mut self, rule: &Rule, headers: &HeaderMap) {
+        self.trace = text(headers, &TRACE).into_owned();
         let action = match rule.action {
             Action::Forward(_) => "forward",
             Action::Redirect(_) => "redirect",

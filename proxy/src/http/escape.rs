@@ -32,6 +32,11 @@ enum State {
 /// Enough for any ordinary framing header or chunk size.
 const LINE_BYTES: usize = 64;
 
+/// Whether a request target certainly needs no escaping.
+pub(crate) fn is_plain(target: &[u8]) -> bool {
+    !target.iter().any(|byte| matches!(byte, b'<' | b'>' | b'`' | b'"' | 0x80..))
+}
+
 // === impl Escaper ===
 
 impl Escaper {

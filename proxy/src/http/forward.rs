@@ -4,6 +4,7 @@
 //! that may be repeated and came too late on a kept connection. One that changes nothing is asked of another target once, when the first was lost.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 
 use berth_process::entropy::Entropy;
@@ -11,9 +12,9 @@ use berth_process::shutdown::OnError;
 use berth_proto::traffic::v1::Protocol;
 use http::request::Parts;
 use http::uri::Scheme;
-use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
+use http::{HeaderMap, Method, Response, StatusCode, Version, header};
 use http_body_util::Either;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use hyper::upgrade::{OnUpgrade, on};
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
@@ -21,20 +22,33 @@ use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
 use crate::balancing::group::Group;
+use crate::balancing::routes::Routes;
 use crate::balancing::target::{Busy, Target, Way};
 use crate::http::access_log::{Record, Visit};
 use crate::http::headers::Origin;
+use crate::http::relay::head::Spelling;
 use crate::http::response::{self, Answer, Fault, Relayed};
 use crate::http::rule::{Action, Forward};
-use crate::http::upstream::Connection;
+use crate::http::upstream::{Connection, Download, Sender, is_http2};
 use crate::http::{cookie, headers};
 use crate::limits;
 use crate::traffic::Traffic;
-use crate::transport::timeout::{Pace, Watched};
+use crate::transport::timeout::{Pace, Upload, Watched};
+
+/// A client's request, whether hyper or the relay read it.
+pub(crate) struct Arrival {
+    pub(crate) head: Parts,
+    pub(crate) body: Upload,
+    /// Empty if hyper read it, which keeps its own in the head.
+    pub(crate) spelling: Spelling,
+    pub(crate) sender: Sender,
+    /// The client's connection, once the target has accepted an upgrade.
+    pub(crate) upgrade: Option<OnUpgrade>,
+}
 
 /// What became of one attempt.
 enum Attempt {
-    Answered(Response<Incoming>, Connection, Busy),
+    Answered(Response<Download>, Busy),
     /// Nothing happened: it can go elsewhere, with this body.
     Untouched(Watched),
     /// Its target was lost over a request that changes nothing: another one may answer it.
@@ -51,18 +65,23 @@ struct Ties(Vec<(&'static str, String, u32)>);
 pub(crate) async fn answer(
     traffic: &Traffic,
     (origin, visit): (Origin, Option<Arc<Visit>>),
-    mut request: Request<Incoming>,
+    Arrival { mut head, body, spelling, sender, upgrade }: Arrival,
 ) -> Response<Answer> {
-    let listener = traffic.routes().find(origin.at).cloned();
-    let Some(listener) = listener else { return Fault::NoTarget.into_response() };
+    let routes = traffic.routes();
+    let Some(listener) = routes.find(origin.at) else { return Fault::NoTarget.into_response() };
     let pace = Pace::new(listener.idle_timeout()).within(listener.request_timeout());
-    let client = headers::upgrade(request.headers()).map(|_| on(&mut request));
-    let (head, body) = request.into_parts();
     let begin =
         |balancer| Record::begin(traffic, balancer, (origin, visit.clone().unwrap_or_default()), &head);
     let mut record = listener.access_log.as_ref().map(begin);
     let body = Watched::new(body, pace.clone(), record.as_ref().map(Record::received));
-    let answer = forward(traffic, origin, (head, body, client), (pace, &mut record)).await;
+    let answer = forward(
+        (traffic, &routes),
+        origin,
+        (&mut head, &spelling, sender),
+        (body, upgrade),
+        (pace, &mut record),
+    )
+    .await;
     let mut response = answer.unwrap_or_else(|fault| {
         listener.counters.count_error(fault.reason());
         listener.faults.note(fault.status().as_u16());
@@ -85,38 +104,39 @@ pub(crate) async fn answer(
 }
 
 async fn forward(
-    traffic: &Traffic,
+    (traffic, first): (&Traffic, &Routes),
     origin: Origin,
-    (mut head, mut body, client): (Parts, Watched, Option<OnUpgrade>),
+    (head, spelling, sender): (&mut Parts, &Spelling, Sender),
+    (mut body, client): (Watched, Option<OnUpgrade>),
     (pace, record): (Pace, &mut Option<Record>),
 ) -> Result<Response<Answer>, Fault> {
     if head.method == Method::TRACE {
         return Err(Fault::Trace);
     }
     // Before any rule: it is asked of the host, whoever serves that.
-    if let Some(proof) = traffic.routes().proof(head.uri.path()) {
+    if let Some(proof) = first.proof(head.uri.path()) {
         return Ok(response::prove(proof));
     }
-    let trace = headers::trace(&mut head.headers, traffic.clock(), traffic.entropy());
+    headers::trace(&mut head.headers, traffic.clock(), traffic.entropy());
     let (mut tried, mut was_lost) = (Vec::new(), false);
-    for _ in 0..limits::ATTEMPTS {
+    for number in 0..limits::ATTEMPTS {
         // Each attempt is by the table of its moment.
-        let routes = traffic.routes();
-        let listener = routes.find(origin.at).ok_or(Fault::NoTarget)?;
-        let rule = listener.rule(&mut head, origin.peer.ip())?;
+        let later = (number > 0).then(|| traffic.routes());
+        let listener = later.as_deref().unwrap_or(first).find(origin.at).ok_or(Fault::NoTarget)?;
+        let rule = listener.rule(head, origin.peer.ip())?;
         if let Some(record) = record {
-            record.ruled(rule, &trace);
+            record.ruled(rule, &head.headers);
         }
         if let Some(guard) = &rule.guard {
             guard.check(&head.headers, traffic.clock().unix_ms() / 1_000)?;
         }
         let forward = match &rule.action {
-            Action::Redirect(to) => return Ok(response::redirect(to, &head, origin)),
+            Action::Redirect(to) => return Ok(response::redirect(to, head, origin)),
             Action::Reply(own) => return Ok(response::reply(own)),
             Action::Forward(forward) => forward,
         };
         let group = forward.group(&head.headers, traffic.entropy()).ok_or(Fault::NoTarget)?;
-        check_protocol(&head, group.protocol)?;
+        check_protocol(head, group.protocol)?;
         let fault = if tried.is_empty() { Fault::NoTarget } else { Fault::BadGateway };
         let known = group.known(&head.headers).filter(|target| !tried.contains(&target.address));
         if known.is_some() && tried.is_empty() {
@@ -126,14 +146,16 @@ async fn forward(
         // It has left since the table was looked at: there is another one.
         let Some(busy) = target.begin() else { continue };
         let can_repeat = head.method.is_idempotent() && body.is_end_stream();
-        let Ok(connection) = target.connect(traffic.scope(), can_repeat, pace.idle_timeout()).await else {
+        let sender = if is_http2(group.protocol) { Sender::Hyper } else { sender };
+        let Ok(connection) = target.connect(traffic.scope(), (sender, can_repeat), pace.idle_timeout()).await
+        else {
             group.tally.unreachable();
             tried.push(target.address);
             continue;
         };
         let scheme = if matches!(target.way, Way::Secure) { Scheme::HTTPS } else { Scheme::HTTP };
         let mut sent =
-            headers::to_target(&head, origin, &listener.http, &rule.matcher, (group.protocol, scheme))?;
+            headers::to_target(head, origin, &listener.http, &rule.matcher, (group.protocol, scheme))?;
         // Without this header hyper drops a GET's body of unknown length.
         if sent.version == Version::HTTP_11 && !body.is_end_stream() && body.size_hint().exact().is_none() {
             sent.headers.insert(header::TRANSFER_ENCODING, header::HeaderValue::from_static("chunked"));
@@ -142,8 +164,8 @@ async fn forward(
             record.forwarded(target);
         }
         let began = Instant::now();
-        match attempt(sent, body, connection, (busy, &pace)).await {
-            Attempt::Answered(response, connection, busy) => {
+        match attempt((sent, spelling), body, connection, (busy, &pace)).await {
+            Attempt::Answered(response, busy) => {
                 group.tally.answered(response.status().as_u16(), began.elapsed());
                 if let Some(judge) = &target.judge {
                     judge.note(!response.status().is_server_error());
@@ -152,7 +174,7 @@ async fn forward(
                     record.heard(response.status().as_u16());
                 }
                 let ties = Ties::of(forward, group, target, response.headers());
-                let mut response = relay(traffic, response, (connection, busy, pace), (client, record));
+                let mut response = relay(traffic, response, (busy, pace), (client, record));
                 ties.write(response.headers_mut());
                 return Ok(response);
             }
@@ -183,9 +205,9 @@ fn check_protocol(head: &Parts, protocol: Protocol) -> Result<(), Fault> {
 }
 
 async fn attempt(
-    head: Parts,
+    (head, spelling): (Parts, &Spelling),
     body: Watched,
-    (mut connection, is_kept): (Connection, bool),
+    (connection, is_kept): (Connection, bool),
     (busy, pace): (Busy, &Pace),
 ) -> Attempt {
     let is_bare = body.is_end_stream();
@@ -194,12 +216,12 @@ async fn attempt(
     let is_judged = busy.target().judge.is_some();
     let is_harmless = (head.method.is_safe() || is_judged && head.method.is_idempotent()) && is_bare;
     pace.note();
-    let sending = connection.send(Request::from_parts(head, body));
+    let sending = pin!(connection.send((head, spelling), body));
     match pace.unless_idle(sending).await {
         None => Attempt::Lost(Fault::Timeout),
-        Some(Ok(response)) => Attempt::Answered(response, connection, busy),
-        Some(Err(mut error)) => match error.take_message() {
-            Some(request) => Attempt::Untouched(request.into_body()),
+        Some(Ok(response)) => Attempt::Answered(response, busy),
+        Some(Err(unsent)) => match unsent {
+            Some(body) => Attempt::Untouched(body),
             None if can_repeat => Attempt::Untouched(Watched::none(pace.clone())),
             None if is_harmless => Attempt::Unanswered(Watched::none(pace.clone())),
             None => Attempt::Lost(Fault::BadGateway),
@@ -209,8 +231,8 @@ async fn attempt(
 
 fn relay(
     traffic: &Traffic,
-    mut response: Response<Incoming>,
-    (connection, busy, pace): (Connection, Busy, Pace),
+    mut response: Response<Download>,
+    (busy, pace): (Busy, Pace),
     (client, record): (Option<OnUpgrade>, &mut Option<Record>),
 ) -> Response<Answer> {
     let upgrade = response.headers().get(header::UPGRADE).cloned();
@@ -225,6 +247,7 @@ fn relay(
         }
         // The task of the client's connection ends with the upgrade, and gives up its seat.
         let seat = traffic.seat();
+        let connection = response.body_mut().release();
         traffic.scope().spawn("upgraded connection", OnError::Log, async move {
             let moved = tunnel(client, target, &pace.endless()).await;
             if let Some(record) = &mut record {
@@ -235,7 +258,7 @@ fn relay(
         });
         return response.map(|_| Either::Right(http_body_util::Full::default()));
     }
-    response.map(|body| Either::Left(Relayed::new(body, connection, busy, pace)))
+    response.map(|body| Either::Left(Relayed::new(body, busy, pace)))
 }
 
 /// Passes on what either side says, until one has nothing more to say, or neither says anything for too long. Gives how many bytes the client got.

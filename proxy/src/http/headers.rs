@@ -18,7 +18,7 @@ use crate::limits::HOPS;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
+pub(crate) const TRACE: HeaderName = HeaderName::from_static("x-amzn-trace-id");
 
 /// What is between two neighbours, whether or not `Connection` names it. `Transfer-Encoding` follows from the body.
 const HOP_BY_HOP: [HeaderName; 6] = [
@@ -161,23 +161,45 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Gives a request a name by which it is found in the logs of everybody who had it.
-pub(crate) fn trace(headers: &mut HeaderMap, clock: &Clock, entropy: &Entropy) -> String {
+/// Adds a trace id, by which the request is found in the logs of every service that had it.
+pub(crate) fn trace(headers: &mut HeaderMap, clock: &Clock, entropy: &Entropy) {
     let seconds = u32::try_from(clock.unix_ms() / 1_000).unwrap_or(0);
-    let given = String::from_utf8_lossy(headers.get(TRACE).map(HeaderValue::as_bytes).unwrap_or_default());
-    let fields =
-        given.split(';').map(str::trim).filter(|field| !field.is_empty() && !field.starts_with("Self="));
-    let name = if fields.clone().any(|field| field.starts_with("Root=")) { "Self" } else { "Root" };
-    let mut text = format!("{name}=1-{seconds:08x}-{:024x}", entropy.u128() >> 32);
-    text.extend(fields.flat_map(|field| [";", field]));
-    if let Ok(value) = HeaderValue::try_from(&text) {
+    let mut id = *b"Root=1-00000000-000000000000000000000000";
+    write_hex(&mut id[7..15], seconds.into());
+    write_hex(&mut id[16..], entropy.u128() >> 32);
+    let value = match headers.get(TRACE) {
+        None => HeaderValue::from_bytes(&id),
+        Some(given) => {
+            let given = String::from_utf8_lossy(given.as_bytes());
+            let fields = given
+                .split(';')
+                .map(str::trim)
+                .filter(|field| !field.is_empty() && !field.starts_with("Self="));
+            if fields.clone().any(|field| field.starts_with("Root=")) {
+                id[..4].copy_from_slice(b"Self");
+            }
+            let all: Vec<&[u8]> = [&id[..]].into_iter().chain(fields.map(str::as_bytes)).collect();
+            HeaderValue::from_bytes(&all.join(&b';'))
+        }
+    };
+    if let Ok(value) = value {
         headers.insert(TRACE, value);
     }
-    text
+}
+
+fn write_hex(digits: &mut [u8], mut number: u128) {
+    for digit in digits.iter_mut().rev() {
+        *digit = b"0123456789abcdef"[(number % 16) as usize];
+        number /= 16;
+    }
 }
 
 /// Makes the head of a target's answer that of one to a client.
 pub(crate) fn to_client(headers: &mut HeaderMap) {
+    // The body was read by its Transfer-Encoding. Source: RFC 9112, section 6.3.
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        headers.remove(header::CONTENT_LENGTH);
+    }
     strip(headers);
 }
 
@@ -226,7 +248,9 @@ fn name_port(headers: &mut HeaderMap, port: u16) {
     let (given, bare) = (host.as_bytes(), without_port(host.as_bytes()));
     let named = match (IMPLIED_PORTS.contains(&port), given == bare) {
         (true, false) => HeaderValue::from_bytes(bare),
-        (false, true) => HeaderValue::from_bytes(&[bare, format!(":{port}").as_bytes()].concat()),
+        (false, true) => {
+            HeaderValue::from_bytes(&[bare, b":", itoa::Buffer::new().format(port).as_bytes()].concat())
+        }
         _ => return,
     };
     if let Ok(named) = named {
@@ -236,7 +260,7 @@ fn name_port(headers: &mut HeaderMap, port: u16) {
 
 /// The addresses that a request came by, its client's at the end.
 fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderValue, Fault> {
-    let mut way: Vec<u8> = Vec::new();
+    let mut way: Vec<u8> = Vec::with_capacity(32);
     for value in headers.get_all(FORWARDED_FOR) {
         way.extend_from_slice(value.as_bytes());
         way.extend_from_slice(b", ");
@@ -244,13 +268,18 @@ fn way(headers: &HeaderMap, peer: SocketAddr, with_port: bool) -> Result<HeaderV
     if way.iter().filter(|byte| **byte == b',').count() >= HOPS {
         return Err(Fault::TooFar);
     }
-    let peer = if with_port { peer.to_string() } else { plain(peer.ip()) };
-    way.extend_from_slice(peer.as_bytes());
+    match peer.ip().to_canonical() {
+        _ if with_port => way.extend_from_slice(peer.to_string().as_bytes()),
+        IpAddr::V6(address) => way.extend_from_slice(address.to_string().as_bytes()),
+        IpAddr::V4(address) => {
+            for octet in address.octets() {
+                way.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
+                way.push(b'.');
+            }
+            way.pop();
+        }
+    }
     HeaderValue::from_bytes(&way).map_err(|_| Fault::TooFar)
-}
-
-fn plain(address: IpAddr) -> String {
-    address.to_canonical().to_string()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Connections on which nobody says anything take no more than their socket: what is needed to read a request is made when the next one comes.
+//! A client connection while hyper serves it. When it is idle it returns to the relay, where it holds no buffers.
 
 use std::io;
 use std::pin::Pin;
@@ -10,12 +10,12 @@ use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::http::escape::Escaper;
-use crate::transport::socket::End;
+use crate::transport::socket::Stream;
 
 /// An end of which it is known whether everything that was written is on its way, and to which bytes can be given back.
 #[derive(Debug)]
-pub(crate) struct Known<E> {
-    pub(crate) end: E,
+pub(crate) struct Known {
+    pub(crate) end: Stream,
     pub(crate) unread: Bytes,
     /// Has already seen `unread`.
     pub(crate) escaper: Escaper,
@@ -24,7 +24,7 @@ pub(crate) struct Known<E> {
 
 // === impl Known ===
 
-impl<E: End> AsyncRead for Known<E> {
+impl AsyncRead for Known {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -46,7 +46,7 @@ impl<E: End> AsyncRead for Known<E> {
     }
 }
 
-impl<E: End> AsyncWrite for Known<E> {
+impl AsyncWrite for Known {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,12 +1,16 @@
 //! The open connections to one target. Each thread has its own, and each connection closes after the listener's idle timeout.
 
+use std::io;
 use std::time::Duration;
 
+use berth_process::shutdown::Shutdown;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::http::upstream::Connection;
+use crate::balancing::target::Target;
+use crate::http::upstream::{Connection, Sender};
 use crate::limits::{IDLE_CONNECTIONS, POOL_SWEEP};
 use crate::threads::{PLACES, place};
 
@@ -27,14 +31,16 @@ struct Entry {
 
 impl Pool {
     /// A connection with room for another request.
-    pub(crate) fn take(&self) -> Option<Connection> {
+    fn take(&self, sender: Sender) -> Option<Connection> {
         let (mut entries, now) = (self.by_thread[place()].lock(), Instant::now());
-        let at = entries.iter().rposition(|entry| entry.is_usable(now) && entry.connection.has_room())?;
+        let at = entries
+            .iter_mut()
+            .rposition(|entry| entry.connection.has_room(sender) && entry.is_usable(now))?;
         Some(entries[at].connection.shared().unwrap_or_else(|| entries.remove(at).connection))
     }
 
     /// Adds a connection, or restarts its idle timeout.
-    pub(crate) fn put(&self, connection: Connection, idle_timeout: Duration) {
+    pub(crate) fn put(&self, mut connection: Connection, idle_timeout: Duration) {
         let (mut entries, expires) = (self.by_thread[place()].lock(), Instant::now() + idle_timeout);
         if matches!(connection, Connection::Many(..))
             && let Some(entry) = entries.iter_mut().find(|entry| entry.connection.is_same(&connection))
@@ -53,7 +59,7 @@ impl Pool {
         self.by_thread.iter().for_each(|entries| entries.lock().clear());
     }
 
-    /// Closes expired connections until it is dropped. An empty pool runs no timer.
+    /// Removes expired and closed connections until it is dropped. An empty pool runs no timer.
     pub(crate) async fn sweep(&self) {
         loop {
             if self.by_thread.iter().all(|entries| entries.lock().is_empty()) {
@@ -62,16 +68,48 @@ impl Pool {
             sleep(POOL_SWEEP).await;
             let now = Instant::now();
             for entries in &self.by_thread {
-                entries.lock().retain(|entry| entry.is_usable(now));
+                entries.lock().retain_mut(|entry| entry.is_usable(now));
             }
         }
+    }
+}
+
+// === impl Target ===
+
+impl Target {
+    /// A connection, and whether it has had a request before. Before a request that must not be repeated, the runtime gets a chance to notice that
+    /// the target has closed it.
+    pub(crate) async fn connect(
+        &self,
+        connections: &Shutdown,
+        (sender, can_repeat): (Sender, bool),
+        idle_timeout: Duration,
+    ) -> io::Result<(Connection, bool)> {
+        while let Some(mut kept) = self.pool.take(sender) {
+            if !can_repeat {
+                yield_now().await;
+            }
+            if kept.is_ready().await {
+                return Ok((kept, true));
+            }
+        }
+        // Boxed: most requests find one in the pool, and should not carry this with them.
+        let is_judged = self.judge.is_some();
+        let kind = (self.check.protocol(), &self.way, is_judged);
+        let made = Box::pin(Connection::open(self.address, kind, sender, connections)).await;
+        self.note_connection(made.is_ok());
+        let made = made?;
+        if let Some(same) = made.shared() {
+            self.keep(same, idle_timeout);
+        }
+        Ok((made, false))
     }
 }
 
 // === impl Entry ===
 
 impl Entry {
-    fn is_usable(&self, now: Instant) -> bool {
+    fn is_usable(&mut self, now: Instant) -> bool {
         !self.connection.is_closed() && (now < self.expires || self.connection.streams() > 0)
     }
 }

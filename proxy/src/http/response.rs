@@ -10,16 +10,17 @@ use http::header::{CONTENT_TYPE, HeaderValue, LOCATION, SERVER};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use http_body_util::{Either, Full};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::balancing::target::Busy;
 use crate::http::access_log::Record;
 use crate::http::headers::Origin;
+use crate::http::relay::head::Spelling;
 use crate::http::rule::{host, without_port};
 use crate::http::server::UnderWay;
 use crate::http::stream;
-use crate::http::upstream::Connection;
+use crate::http::upstream::Download;
 use crate::transport::timeout::Pace;
 
 /// The body of an answer.
@@ -31,8 +32,7 @@ const OWN_NAME: HeaderValue = HeaderValue::from_static("berth");
 /// The body that a target sends. Its connection is kept for others once it is whole.
 #[derive(Debug)]
 pub(crate) struct Relayed {
-    body: Incoming,
-    connection: Option<Connection>,
+    body: Download,
     busy: Busy,
     pace: Pace,
     /// Rings when the target has been silent for too long. Made when it is waited for.
@@ -120,10 +120,10 @@ fn own(status: StatusCode, kind: &str, body: Bytes) -> Response<Answer> {
 // === impl Relayed ===
 
 impl Relayed {
-    pub(crate) fn new(body: Incoming, connection: Connection, busy: Busy, pace: Pace) -> Self {
+    pub(crate) fn new(body: Download, busy: Busy, pace: Pace) -> Self {
         pace.note();
         stream::limit(&pace);
-        Self { body, connection: Some(connection), busy, pace, silence: None, under_way: None, record: None }
+        Self { body, busy, pace, silence: None, under_way: None, record: None }
     }
 
     /// Keeps the request of a client under way for as long as its answer is.
@@ -136,8 +136,16 @@ impl Relayed {
         self.record = Some(Box::new(record));
     }
 
+    /// How the target wrote the head, if the relay read it.
+    pub(crate) fn take_spelling(&mut self) -> Spelling {
+        match &mut self.body {
+            Download::Direct(exchange) => std::mem::take(&mut exchange.spelling),
+            Download::Hyper(..) => Spelling::default(),
+        }
+    }
+
     fn end(&mut self) {
-        if let Some(connection) = self.connection.take() {
+        if let Some(connection) = self.body.release() {
             self.busy.target().keep(connection, self.pace.idle_timeout());
         }
     }
@@ -173,7 +181,7 @@ impl Body for Relayed {
         if frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers)) {
             self.end();
         }
-        Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

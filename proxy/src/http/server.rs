@@ -1,17 +1,20 @@
 //! One client: what it says on its connection, in either version of HTTP, over TLS or in the clear.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use berth_process::shutdown::Shutdown;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::{CONNECTION, HeaderValue};
-use http::{Request, Response, Version};
+use http::{Method, Request, Response, Version};
 use http_body_util::Either;
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::{http1, http2};
@@ -19,26 +22,29 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::TcpUserTimeout;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use crate::balancing::counters::ListenerCounters;
 use crate::http::access_log::Visit;
 use crate::http::escape::Escaper;
-use crate::http::forward;
-use crate::http::headers::Origin;
+use crate::http::forward::{self, Arrival};
+use crate::http::headers::{self, Origin};
 use crate::http::parking::Known;
+use crate::http::relay::client::{After, Peer};
+use crate::http::relay::head::Spelling;
 use crate::http::response::Answer;
 use crate::http::stream::Streams;
-use crate::http::upstream::Spawner;
+use crate::http::upstream::Sender;
 use crate::limits;
 use crate::tls::server::{HTTP2, Secure};
 use crate::traffic::{Seat, Traffic};
-use crate::transport::socket::End;
+use crate::transport::cork::Corked;
+use crate::transport::socket::Stream;
 use crate::transport::tcp;
-use crate::transport::timeout::Pace;
+use crate::transport::timeout::{Pace, Upload};
 
 /// What holds for all requests of a connection.
 struct Client {
@@ -64,6 +70,9 @@ struct Client {
 #[derive(Debug)]
 pub(crate) struct UnderWay(Arc<AtomicUsize>, Pace);
 
+/// Serves an HTTP connection whose version is known.
+type Serving = BoxFuture<'static, io::Result<()>>;
+
 /// Serves a client until one of both has had enough. What goes wrong on a connection is the client's affair, and is told at debug.
 pub(crate) async fn serve(
     traffic: Traffic,
@@ -71,17 +80,38 @@ pub(crate) async fn serve(
     (stream, _seat): (std::net::TcpStream, Seat),
     scope: Shutdown,
 ) -> Result<(), io::Error> {
+    // Boxed, as are all below: an idle connection holds no room for what it was or may become.
+    let Some(serving) = Box::pin(open(traffic, (at, peer), stream, scope)).await? else { return Ok(()) };
+    if let Err(error) = serving.await {
+        debug!(%peer, %error, "a client's connection ended");
+    }
+    Ok(())
+}
+
+/// HTTP/1.1 settings for clients.
+pub(crate) fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(limits::HEAD_BYTES).max_headers(limits::HEADERS).preserve_header_case(true);
+    builder
+}
+
+/// Prepares an HTTP connection. Any other is served to its end.
+async fn open(
+    traffic: Traffic,
+    (at, peer): (SocketAddrV4, SocketAddr),
+    stream: std::net::TcpStream,
+    scope: Shutdown,
+) -> io::Result<Option<Serving>> {
     let stream = TcpStream::from_std(stream)?;
-    let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(()) };
+    let Some(listener) = traffic.routes().find(at).cloned() else { return Ok(None) };
     listener.counters.accepted.inc();
-    // Boxed, as are all below: a connection that waits for a request holds no room for what it may become.
     if listener.is_passage {
         Box::pin(traffic.passage().serve(&traffic, stream, peer)).await;
-        return Ok(());
+        return Ok(None);
     }
     if let Some(idle_timeout) = listener.stream {
         Box::pin(tcp::serve(&traffic, &listener, (at, peer), (stream, idle_timeout))).await;
-        return Ok(());
+        return Ok(None);
     }
     // Ends a download that the client has stopped reading. An idle timeout beyond the option's range means none.
     let stalled_ms = i32::try_from(listener.idle_timeout().as_millis()).unwrap_or(0);
@@ -101,31 +131,36 @@ pub(crate) async fn serve(
         is_flushed: Arc::default(),
         scope,
     };
-    let ended = match (&listener.tls, listener.is_secure) {
+    Ok(match (&listener.tls, listener.is_secure) {
         (None, false) if listener.is_service_connect => Box::pin(client.either_version(stream)).await,
-        (None, false) => Box::pin(client.http1(stream)).await,
+        (None, false) => Some(client.into_http1(Box::new(stream))),
         (None, true) => {
             debug!(%peer, %at, "the listener has no usable certificate");
-            return Ok(());
+            None
         }
         (Some(secure), _) => Box::pin(client.over_tls(secure, stream, &listener.counters)).await,
-    };
-    if let Err(error) = ended {
-        debug!(%peer, %error, "a client's connection ended");
-    }
-    Ok(())
+    })
 }
 
 // === impl Client ===
 
 impl Client {
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
+    /// Responds to a request that hyper has read.
+    async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
         let under_way = UnderWay::begin(&self.requests, &self.pace);
+        let is_bare = request.body().is_end_stream();
         self.has_asked.store(true, Ordering::Relaxed);
-        self.is_read.store(request.body().is_end_stream(), Ordering::Relaxed);
+        self.is_read.store(is_bare, Ordering::Relaxed);
         let is_http1 = request.version() < Version::HTTP_2;
-        let mut response = forward::answer(&self.traffic, (self.origin, self.visit.clone()), request).await;
-        if is_http1 && (self.is_old() || self.scope.token().is_cancelled()) {
+        let upgrade = headers::upgrade(request.headers()).map(|_| hyper::upgrade::on(&mut request));
+        // Only hyper can repeat how it found the header names of HTTP/1 spelled.
+        let is_relayed = !is_http1 && is_bare && request.method() != Method::CONNECT;
+        let sender = if is_relayed { Sender::Relay } else { Sender::Hyper };
+        let (head, body) = request.into_parts();
+        let arrival =
+            Arrival { head, body: Upload::Streamed(body), spelling: Spelling::default(), sender, upgrade };
+        let mut response = forward::answer(&self.traffic, (self.origin, self.visit.clone()), arrival).await;
+        if is_http1 && self.must_close() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if let Either::Left(relayed) = response.body_mut() {
@@ -134,18 +169,47 @@ impl Client {
         Ok(response)
     }
 
+    /// Responds to the request that has started to arrive. `None` if it is left to hyper.
+    async fn relay(&self, peer: &mut Peer) -> io::Result<Option<After>> {
+        let Some(request) = peer.request().await? else { return Ok(None) };
+        self.has_asked.store(true, Ordering::Relaxed);
+        let (method, is_last) = (request.head.method.clone(), request.is_last);
+        let mut response = {
+            let (head, body, spelling) = (request.head, Upload::Whole(request.body), request.spelling);
+            let arrival = Arrival { head, body, spelling, sender: Sender::Relay, upgrade: None };
+            let mut answering =
+                pin!(forward::answer(&self.traffic, (self.origin, self.visit.clone()), arrival));
+            poll_fn(|context| match answering.as_mut().poll(context) {
+                Poll::Ready(response) => Poll::Ready(Ok(response)),
+                Poll::Pending => peer.poll_gone(context).map(Err),
+            })
+            .await?
+        };
+        let closes = is_last || self.must_close();
+        if closes {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        let spelling = match response.body_mut() {
+            Either::Left(relayed) => relayed.take_spelling(),
+            Either::Right(_) => Spelling::default(),
+        };
+        let after = peer.respond((response, spelling), &method, self.traffic.clock()).await?;
+        self.pace.note();
+        Ok(Some(if closes { After::Close } else { after }))
+    }
+
     async fn over_tls(
         mut self,
         secure: &Secure,
         stream: TcpStream,
         counters: &ListenerCounters,
-    ) -> Result<(), hyper::Error> {
+    ) -> Option<Serving> {
         let (stream, certificate) = match secure.accept(stream).await {
             Ok(accepted) => accepted,
             Err(error) => {
                 counters.tls_errors.inc();
                 debug!(peer = %self.origin.peer, %error, "TLS handshake with a client failed");
-                return Ok(());
+                return None;
             }
         };
         let agreed = stream.get_ref().1;
@@ -153,14 +217,14 @@ impl Client {
             self.visit = Some(Arc::new(Visit::new(&self.traffic, Some((agreed, certificate)))));
         }
         if agreed.alpn_protocol() == Some(HTTP2) {
-            Box::pin(self.http2(stream)).await
+            Some(Box::pin(Arc::new(self).http2(Box::new(stream))))
         } else {
-            Box::pin(self.http1(stream)).await
+            Some(self.into_http1(Box::new(stream)))
         }
     }
 
     /// Service Connect clients use HTTP/2 without TLS, so only their first bytes show the version.
-    async fn either_version(self, stream: TcpStream) -> Result<(), hyper::Error> {
+    async fn either_version(self, stream: TcpStream) -> Option<Serving> {
         const PREFACE: &[u8] = b"PRI ";
         let detecting = async {
             let mut start = [0; PREFACE.len()];
@@ -176,55 +240,88 @@ impl Client {
             false
         };
         match self.scope.token().run_until_cancelled(timeout(self.idle_timeout, detecting)).await {
-            Some(Ok(true)) => Box::pin(self.http2(stream)).await,
-            Some(Ok(false)) | None => Box::pin(self.http1(stream)).await,
-            Some(Err(_elapsed)) => Ok(()),
+            Some(Ok(true)) => Some(Box::pin(Arc::new(self).http2(Box::new(stream)))),
+            Some(Ok(false)) | None => Some(self.into_http1(Box::new(stream))),
+            Some(Err(_elapsed)) => None,
         }
     }
 
-    fn is_old(&self) -> bool {
+    /// Whether the current response is the last of an HTTP/1 connection.
+    fn must_close(&self) -> bool {
         self.lifetime.is_some_and(|lifetime| self.began.elapsed() >= lifetime)
+            || self.scope.token().is_cancelled()
     }
 
-    async fn http1(self, end: impl End) -> Result<(), hyper::Error> {
-        let client = Arc::new(self);
-        let (mut end, mut unread, mut escaper) = (end, Bytes::new(), Escaper::default());
+    fn into_http1(self, stream: Stream) -> Serving {
+        self.pace.note();
+        Box::pin(Arc::new(self).http1(stream))
+    }
+
+    /// This future is most of what an idle connection costs.
+    async fn http1(self: Arc<Self>, stream: Stream) -> io::Result<()> {
+        let mut peer = Peer { stream, unread: Bytes::new() };
+        // The timer is moved when it fires, and not for every request.
+        let mut idle = pin!(sleep_until(self.pace.until()));
+        let (mut cancelled, mut is_ending) = (pin!(self.scope.token().cancelled()), false);
         loop {
-            // Who has begun a request and does not go on is to run out of time.
-            let may_rest = unread.is_empty();
-            let known = Known { end, unread, escaper, is_flushed: Arc::clone(&client.is_flushed) };
-            // Boxed, and gone while nobody says anything.
-            match Box::pin(Arc::clone(&client).converse(known, may_rest)).await? {
-                Some(known) => (end, unread, escaper) = (known.end, known.unread, known.escaper),
-                None => return Ok(()),
+            let next = poll_fn(|context| {
+                if !peer.unread.is_empty() {
+                    return Poll::Ready(Ok(peer.unread.len()));
+                }
+                if let read @ Poll::Ready(_) = peer.poll_read(context) {
+                    return read;
+                }
+                if !is_ending && cancelled.as_mut().poll(context).is_ready() {
+                    is_ending = true;
+                    // A client that has only just connected has a request on its way.
+                    idle.as_mut().reset(Instant::now() + limits::FIRST_REQUEST);
+                }
+                if is_ending && self.has_asked.load(Ordering::Relaxed) {
+                    return Poll::Ready(Ok(0));
+                }
+                while idle.as_mut().poll(context).is_ready() {
+                    if is_ending || self.pace.until() <= Instant::now() {
+                        return Poll::Ready(Ok(0));
+                    }
+                    idle.as_mut().reset(self.pace.until());
+                }
+                Poll::Pending
+            });
+            if next.await? == 0 {
+                break;
             }
-            if !unread.is_empty() {
-                continue;
-            }
-            // Since the last request, and not since something came that is none. Cancel-safe: what has come stays in the socket.
-            let more = timeout_at(client.pace.until(), end.socket().readable());
-            match client.scope.token().run_until_cancelled(more).await {
-                Some(Ok(Ok(()))) => {}
-                Some(Ok(Err(_)) | Err(_)) | None => return Ok(()),
+            match Box::pin(self.relay(&mut peer)).await? {
+                Some(After::KeepAlive) => {}
+                Some(After::Close) => break,
+                None => match Box::pin(Arc::clone(&self).by_hyper(peer)).await.map_err(io::Error::other)? {
+                    Some(quiet) => peer = quiet,
+                    None => return Ok(()),
+                },
             }
         }
+        peer.stream.shutdown().await
+    }
+
+    /// Lets hyper serve the connection until it ends, or is idle between two requests.
+    async fn by_hyper(self: Arc<Self>, peer: Peer) -> Result<Option<Peer>, hyper::Error> {
+        let mut escaper = Escaper::default();
+        let unread = escaper.feed(&peer.unread).map_or(peer.unread, Bytes::from);
+        let known = Known { end: peer.stream, unread, escaper, is_flushed: Arc::clone(&self.is_flushed) };
+        self.is_read.store(false, Ordering::Relaxed);
+        let Some(known) = Arc::clone(&self).converse(known, true).await? else { return Ok(None) };
+        if known.unread.is_empty() {
+            return Ok(Some(Peer { stream: known.end, unread: Bytes::new() }));
+        }
+        // A client that has begun a request and does not go on must run into hyper's timeout.
+        self.converse(known, false).await.map(|_| None)
     }
 
     /// Answers requests until the connection ends, or until it is quiet: then it is given back.
-    async fn converse<E: End>(
-        self: Arc<Self>,
-        known: Known<E>,
-        may_rest: bool,
-    ) -> Result<Option<Known<E>>, hyper::Error> {
+    async fn converse(self: Arc<Self>, known: Known, may_rest: bool) -> Result<Option<Known>, hyper::Error> {
         let client = self;
         let service = service_fn(|request| Box::pin(Arc::clone(&client).answer(request)));
-        let mut builder = http1::Builder::new();
-        builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(client.idle_timeout)
-            .max_buf_size(limits::HEAD_BYTES)
-            .max_headers(limits::HEADERS)
-            .preserve_header_case(true);
+        let mut builder = http1_builder();
+        builder.timer(TokioTimer::new()).header_read_timeout(client.idle_timeout);
         let mut connection = builder.serve_connection(TokioIo::new(known), service).with_upgrades();
         tokio::select! {
             biased;
@@ -268,14 +365,21 @@ impl Client {
         }
     }
 
-    async fn http2(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> Result<(), hyper::Error> {
-        let client = Arc::new(self);
+    async fn http2(self: Arc<Self>, stream: Stream) -> io::Result<()> {
+        let (streams, corked) = (Streams::default(), Corked::new(stream));
+        let executor = streams.clone();
+        let connection = async move {
+            let serving = pin!(self.multiplex(corked.clone(), executor));
+            corked.drive(serving).await?.map_err(io::Error::other)
+        };
+        streams.run(Box::pin(connection)).await
+    }
+
+    async fn multiplex(self: Arc<Self>, stream: Corked, streams: Streams) -> Result<(), hyper::Error> {
+        let client = self;
         let answering = Arc::clone(&client);
         let service = service_fn(move |request| Box::pin(Arc::clone(&answering).answer(request)));
-        let mut builder = http2::Builder::new(Streams(Spawner(client.scope.clone())));
+        let mut builder = http2::Builder::new(streams);
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(limits::STREAMS)

@@ -1,20 +1,28 @@
-//! Runs the streams of an HTTP/2 client, and resets one whose client has stopped reading for the idle timeout.
+//! Runs the streams of an HTTP/2 client in the task of its connection, and resets one whose client has stopped reading for the idle timeout.
 //!
 //! hyper does not poll a response body while the stream's window is closed, so the body cannot enforce that timeout itself.
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::rt::Executor;
+use parking_lot::Mutex;
 
-use crate::http::upstream::Spawner;
 use crate::transport::timeout::Pace;
 
-/// See the module.
-#[derive(Clone, Debug)]
-pub(crate) struct Streams(pub(crate) Spawner);
+/// The streams that the connection has accepted during its current poll. Clones are the same.
+#[derive(Clone, Default)]
+pub(crate) struct Streams(Arc<Mutex<Vec<Part>>>);
+
+/// A stream, which ends with `None`, or the connection.
+type Part = BoxFuture<'static, Option<io::Result<()>>>;
 
 tokio::task_local! {
     static RESPONSE: Cell<Option<Pace>>;
@@ -25,9 +33,32 @@ pub(crate) fn limit(pace: &Pace) {
     let _ = RESPONSE.try_with(|response| response.set(Some(pace.clone())));
 }
 
+// === impl Streams ===
+
+impl Streams {
+    /// Runs a connection and its streams. Those that are left when it ends are cancelled.
+    pub(crate) async fn run(self, connection: BoxFuture<'static, io::Result<()>>) -> io::Result<()> {
+        // The connection queues up behind the streams that are ready, and so writes their responses together.
+        let mut parts = FuturesUnordered::from_iter([connection.map(Some).boxed()]);
+        poll_fn(|context| {
+            loop {
+                let polled = parts.poll_next_unpin(context);
+                let mut accepted = self.0.lock();
+                match polled {
+                    Poll::Ready(Some(Some(ended))) => return Poll::Ready(ended),
+                    Poll::Ready(None) => return Poll::Ready(Ok(())),
+                    Poll::Pending if accepted.is_empty() => return Poll::Pending,
+                    Poll::Pending | Poll::Ready(Some(None)) => parts.extend(accepted.drain(..)),
+                }
+            }
+        })
+        .await
+    }
+}
+
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
     fn execute(&self, stream: F) {
-        self.0.execute(RESPONSE.scope(Cell::new(None), async move {
+        self.0.lock().push(Box::pin(RESPONSE.scope(Cell::new(None), async move {
             let mut stream = pin!(stream);
             let responding = poll_fn(|context| match stream.as_mut().poll(context) {
                 Poll::Ready(()) => Poll::Ready(None),
@@ -38,6 +69,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Streams {
             if let Some(pace) = responding.await {
                 pace.unless_idle(stream).await;
             }
-        }));
+            None
+        })));
     }
 }

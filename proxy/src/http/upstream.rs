@@ -1,37 +1,59 @@
 //! Connections to targets, in the two versions of HTTP that they speak.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::{fmt, io};
 
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1::Protocol;
+use bytes::Bytes;
+use http::request::Parts;
 use http::{Request, Response};
-use hyper::body::Incoming;
-use hyper::client::conn::{TrySendError, http1, http2};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::client::conn::{http1, http2};
 use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::balancing::target::Way;
+use crate::http::relay::head::{Spelling, write_request};
+use crate::http::relay::target::{self, Exchange};
 use crate::limits;
 use crate::tls::upstream;
-use crate::transport::socket::Socket;
+use crate::transport::socket::{Socket, Stream};
 use crate::transport::timeout::Watched;
 
 /// A connection to a target.
 #[derive(Debug)]
 pub(crate) enum Connection {
-    /// One request at a time.
+    /// HTTP/1.1 by the relay. No task watches it while it is idle.
+    Direct(Stream),
+    /// HTTP/1.1 by hyper.
     One(http1::SendRequest<Watched>),
     /// Many at a time. Clones are the same connection.
     Many(http2::SendRequest<Watched>, StreamLimit),
+}
+
+/// What sends a request to an HTTP/1.1 target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// Only for a request whose body is empty or in memory.
+    Relay,
+    Hyper,
+}
+
+/// The body of a target's response, with its connection.
+#[derive(Debug)]
+pub(crate) enum Download {
+    Direct(Exchange),
+    Hyper(Incoming, Option<Connection>),
 }
 
 /// Reads the target's current limit of concurrent streams. The pool holds one clone and each request another, which counts the streams.
@@ -49,12 +71,13 @@ impl Connection {
     pub(crate) async fn open(
         address: SocketAddr,
         (protocol, way, is_judged): (Protocol, &Way, bool),
+        sender: Sender,
         connections: &Shutdown,
     ) -> io::Result<Self> {
         let patience = if is_judged { limits::QUICK_CONNECT } else { limits::CONNECT };
         if let Way::ByHost(passage, host) = way {
             let stream = passage.enter(*host, address, patience).await?;
-            return Self::begin(stream, address, protocol, connections).await;
+            return Self::begin(Box::new(stream), address, (protocol, sender), connections).await;
         }
         let stream = timeout(patience, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
@@ -62,17 +85,20 @@ impl Connection {
         let stream = Socket::new(stream, if is_judged { Some(limits::UNREACHABLE) } else { multiplexed })?;
         if matches!(way, Way::Secure) {
             let stream = upstream::secure(stream, address, protocol).await?;
-            return Self::begin(stream, address, protocol, connections).await;
+            return Self::begin(Box::new(stream), address, (protocol, sender), connections).await;
         }
-        Self::begin(stream, address, protocol, connections).await
+        Self::begin(Box::new(stream), address, (protocol, sender), connections).await
     }
 
     async fn begin(
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        stream: Stream,
         address: SocketAddr,
-        protocol: Protocol,
+        (protocol, sender): (Protocol, Sender),
         connections: &Shutdown,
     ) -> io::Result<Self> {
+        if sender == Sender::Relay && !is_http2(protocol) {
+            return Ok(Self::Direct(stream));
+        }
         let stream = TokioIo::new(stream);
         let told = move |result: Result<(), hyper::Error>| {
             if let Err(error) = result {
@@ -99,7 +125,7 @@ impl Connection {
     /// Another end of the same connection, where it takes several requests at a time.
     pub(crate) fn shared(&self) -> Option<Self> {
         match self {
-            Self::One(_) => None,
+            Self::Direct(_) | Self::One(_) => None,
             Self::Many(sender, limit) => Some(Self::Many(sender.clone(), limit.clone())),
         }
     }
@@ -107,15 +133,16 @@ impl Connection {
     /// Requests in progress on a connection that is in the pool.
     pub(crate) fn streams(&self) -> usize {
         match self {
-            Self::One(_) => 0,
+            Self::Direct(_) | Self::One(_) => 0,
             Self::Many(_, limit) => Arc::strong_count(&limit.0) - 1,
         }
     }
 
-    /// Whether a connection that is in the pool can start another request now.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Whether a connection that is in the pool can start another request of this sender now.
+    pub(crate) fn has_room(&self, sender: Sender) -> bool {
         match self {
-            Self::One(_) => true,
+            Self::Direct(_) => sender == Sender::Relay,
+            Self::One(_) => sender == Sender::Hyper,
             Self::Many(_, limit) => self.streams() < limit.0().min(limits::STREAMS as usize),
         }
     }
@@ -126,25 +153,91 @@ impl Connection {
 
     pub(crate) async fn is_ready(&mut self) -> bool {
         match self {
+            Self::Direct(stream) => target::is_silent(stream),
             Self::One(sender) => sender.ready().await.is_ok(),
             Self::Many(sender, _) => sender.ready().await.is_ok(),
         }
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&mut self) -> bool {
         match self {
+            Self::Direct(stream) => !target::is_silent(stream),
             Self::One(sender) => sender.is_closed(),
             Self::Many(sender, _) => sender.is_closed(),
         }
     }
 
+    /// Waits for the head of the response. The error has the body if nothing of the request was sent.
     pub(crate) async fn send(
-        &mut self,
+        self,
+        (head, spelling): (Parts, &Spelling),
+        mut body: Watched,
+    ) -> Result<Response<Download>, Option<Watched>> {
+        let Self::Direct(stream) = self else {
+            // Boxed, so that requests of the relay do not carry its size.
+            return Box::pin(self.send_by_hyper(Request::from_parts(head, body))).await;
+        };
+        let request = write_request(&head, spelling, &body.take_whole());
+        match target::send(stream, &head.method, request).await {
+            Ok(response) => Ok(response.map(Download::Direct)),
+            Err(error) => {
+                tracing::debug!(%error, "a connection to a target ended");
+                Err(None)
+            }
+        }
+    }
+
+    async fn send_by_hyper(
+        mut self,
         request: Request<Watched>,
-    ) -> Result<Response<Incoming>, TrySendError<Request<Watched>>> {
-        match self {
+    ) -> Result<Response<Download>, Option<Watched>> {
+        let sent = match &mut self {
+            Self::Direct(_) => return Err(Some(request.into_body())),
             Self::One(sender) => sender.try_send_request(request).await,
             Self::Many(sender, _) => sender.try_send_request(request).await,
+        };
+        let response = sent.map_err(|mut error| error.take_message().map(Request::into_body))?;
+        Ok(response.map(|body| Download::Hyper(body, Some(self))))
+    }
+}
+
+// === impl Download ===
+
+impl Download {
+    /// The connection, for another request. Call it when the body has ended.
+    pub(crate) fn release(&mut self) -> Option<Connection> {
+        match self {
+            Self::Direct(exchange) => exchange.release().map(Connection::Direct),
+            Self::Hyper(_, connection) => connection.take(),
+        }
+    }
+}
+
+impl Body for Download {
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        match self.get_mut() {
+            Self::Direct(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Self::Hyper(body, _) => Pin::new(body).poll_frame(context).map_err(Into::into),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Direct(body) => body.is_end_stream(),
+            Self::Hyper(body, _) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Direct(body) => body.size_hint(),
+            Self::Hyper(body, _) => body.size_hint(),
         }
     }
 }

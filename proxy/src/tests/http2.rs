@@ -20,7 +20,8 @@ use tokio::time::timeout;
 
 use super::{GET, GROUP, Server, connect, send, start_with, unchecked, until};
 use crate::balancing::target::Way;
-use crate::http::upstream::{Connection, Spawner};
+use crate::http::relay::head::Spelling;
+use crate::http::upstream::{Connection, Sender, Spawner};
 use crate::tls::server::Secure;
 use crate::tls::server::tests::made;
 use crate::transport::timeout::{Pace, Watched};
@@ -98,15 +99,19 @@ async fn a_quiet_call_causes_no_pings() {
     const PING: u8 = 6;
     let (listener, scope) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Shutdown::new());
     let kind = (wire::Protocol::Grpc, &Way::Plain, false);
-    let mut connection = Connection::open(listener.local_addr().unwrap(), kind, &scope).await.unwrap();
+    let connection =
+        Connection::open(listener.local_addr().unwrap(), kind, Sender::Hyper, &scope).await.unwrap();
     let (mut target, _) = listener.accept().await.unwrap();
     // Empty settings.
     target.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
     tokio::time::pause();
     let hour = Duration::from_secs(3_600);
-    let request = Request::post("http://shop/").body(Watched::none(Pace::new(hour))).unwrap();
-    assert!(timeout(hour, connection.send(request)).await.is_err(), "the call is still open");
-    drop(connection);
+    let (head, body) =
+        Request::post("http://shop/").body(Watched::none(Pace::new(hour))).unwrap().into_parts();
+    assert!(
+        timeout(hour, connection.send((head, &Spelling::default()), body)).await.is_err(),
+        "the call is still open"
+    );
     let mut bytes = Vec::new();
     target.read_to_end(&mut bytes).await.unwrap();
     let (mut frames, mut kinds) = (&bytes[24..], Vec::new());

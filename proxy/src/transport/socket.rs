@@ -3,6 +3,7 @@
 //! TCP keepalive covers an idle connection. While sent data is unacknowledged the kernel sends no keepalives, and `TCP_USER_TIMEOUT` would also
 //! end a connection under back-pressure. So during that time the kernel's statistics are sampled instead.
 
+use std::fmt::Debug;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -31,6 +32,14 @@ pub(crate) trait End: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// The socket underneath.
     fn socket(&self) -> &TcpStream;
 }
+
+/// A connection that carries HTTP, with or without TLS.
+pub(crate) type Stream = Box<dyn Duplex>;
+
+/// See [`Stream`].
+pub(crate) trait Duplex: AsyncRead + AsyncWrite + Debug + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send> Duplex for T {}
 
 /// The fields of `struct tcp_info` (linux/tcp.h) that the proxy uses.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,10 +20,17 @@ pub(crate) struct Pace {
     response: Option<(Duration, Arc<OnceLock<Instant>>)>,
 }
 
+/// The body of a client's request.
+#[derive(Debug)]
+pub(crate) enum Upload {
+    Streamed(Incoming),
+    Whole(Bytes),
+}
+
 /// The body of a request on its way to a target, which notes that it moves.
 #[derive(Debug)]
 pub(crate) struct Watched {
-    body: Option<Incoming>,
+    body: Upload,
     pace: Pace,
     /// How many bytes there were, where somebody wants to know.
     counted: Option<Arc<AtomicU64>>,
@@ -96,16 +103,32 @@ impl Pace {
 // === impl Watched ===
 
 impl Watched {
-    pub(crate) fn new(body: Incoming, pace: Pace, counted: Option<Arc<AtomicU64>>) -> Self {
-        if body.is_end_stream() {
-            pace.end_request();
+    pub(crate) fn new(body: Upload, pace: Pace, counted: Option<Arc<AtomicU64>>) -> Self {
+        let watched = Self { body, pace, counted };
+        if watched.is_end_stream() {
+            watched.pace.end_request();
         }
-        Self { body: Some(body), pace, counted }
+        watched
     }
 
     /// No body, where there was none and it is sent again.
     pub(crate) fn none(pace: Pace) -> Self {
-        Self { body: None, pace, counted: None }
+        Self { body: Upload::Whole(Bytes::new()), pace, counted: None }
+    }
+
+    /// Takes the body to send it at once. Empty if it is streamed.
+    pub(crate) fn take_whole(&mut self) -> Bytes {
+        let Upload::Whole(whole) = &mut self.body else { return Bytes::new() };
+        let whole = std::mem::take(whole);
+        self.count(whole.len());
+        self.pace.end_request();
+        whole
+    }
+
+    fn count(&self, bytes: usize) {
+        if let Some(counted) = &self.counted {
+            counted.fetch_add(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);
+        }
     }
 }
 
@@ -117,27 +140,32 @@ impl Body for Watched {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        let polled = Pin::new(body).poll_frame(context);
-        if let Poll::Ready(frame) = &polled {
-            self.pace.note();
-            if self.is_end_stream() || !matches!(frame, Some(Ok(frame)) if frame.is_data()) {
-                self.pace.end_request();
-            }
+        let Upload::Streamed(body) = &mut self.body else {
+            let whole = self.take_whole();
+            return Poll::Ready((!whole.is_empty()).then(|| Ok(Frame::data(whole))));
+        };
+        let frame = ready!(Pin::new(body).poll_frame(context));
+        self.pace.note();
+        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+        if self.is_end_stream() || data.is_none() {
+            self.pace.end_request();
         }
-        if let (Some(counted), Poll::Ready(Some(Ok(frame)))) = (&self.counted, &polled) {
-            let bytes = frame.data_ref().map_or(0, Bytes::len);
-            counted.fetch_add(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);
-        }
-        polled
+        self.count(data.map_or(0, Bytes::len));
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(Body::is_end_stream)
+        match &self.body {
+            Upload::Streamed(body) => body.is_end_stream(),
+            Upload::Whole(whole) => whole.is_empty(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), Body::size_hint)
+        match &self.body {
+            Upload::Streamed(body) => body.size_hint(),
+            Upload::Whole(whole) => SizeHint::with_exact(whole.len() as u64),
+        }
     }
 }
 
