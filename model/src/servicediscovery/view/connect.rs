@@ -3,7 +3,7 @@
 //! Each has an address that stands for it on every host: whoever asks for its name gets that, and the proxy there takes what comes. So it
 //! makes no difference to a client on which hosts the tasks are, at which ports, or whether one of them was lost a moment ago.
 
-use core::net::{Ipv4Addr, SocketAddrV4};
+use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
 use berth_proto::ecs::v1 as ecs;
@@ -387,6 +387,7 @@ pub fn ports(view: &State, task: &Task) -> BTreeSet<u16> {
 }
 
 /// A place is none of a load balancer.
-pub(crate) fn is_of_names((group, _): &(String, SocketAddrV4)) -> bool {
+#[cfg(test)]
+pub(crate) fn is_of_names((group, _): &Place) -> bool {
     group.starts_with("connect/")
 }

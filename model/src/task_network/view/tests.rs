@@ -111,7 +111,11 @@ impl World {
         self.changes.push(Change::Service(service.key.clone()));
         self.changes.push(Change::Task { id: task.id, instance: task.instance, service: None });
         state.put_service(service);
-        if state.remove_task(task.id).is_none() && state.instance(task.instance).is_some() {
+        if state.remove_task(task.id).is_none()
+            && let Some(host) = state.instances.get_mut(&task.instance).map(Arc::make_mut)
+        {
+            host.held.add(&task.held);
+            host.pending_count += 1;
             state.put_task(task);
         }
     }
@@ -247,7 +251,8 @@ proptest! {
             let expected = Fleet::of(&world.machine.state, addressing);
             prop_assert!(fleet.is_same(&expected), "{fleet:?}\nand not\n{expected:?}");
             // Some hear of everything, some of several changes at once.
-            for number in (1..=INSTANCES).filter(|_| dice.percent(50)) {
+            let hearing: Vec<u64> = (1..=INSTANCES).filter(|_| dice.percent(50)).collect();
+            for number in hearing {
                 let id = InstanceId::new(number.into());
                 let agent = agents.entry(id).or_default();
                 if dice.percent(30) {

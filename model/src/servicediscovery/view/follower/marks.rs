@@ -126,8 +126,11 @@ impl Marks {
 
     fn add_task(&mut self, view: &State, task: &Task) {
         self.services.extend(task.service());
-        let named = task.network.iter().flat_map(|network| &network.security_groups);
-        self.networks.extend(named.filter_map(|one| view.security_group(one)).map(|group| group.id.clone()));
+        // An alias network lists the tasks that name its group by id or by name, in whichever VPC.
+        for one in task.network.iter().flat_map(|network| &network.security_groups) {
+            let by_name = view.index.groups_by_name.get(one).into_iter().flatten();
+            self.networks.extend(by_name.chain([one]).cloned());
+        }
     }
 
     fn add_services(&mut self, old: &Inputs, view: &State) {

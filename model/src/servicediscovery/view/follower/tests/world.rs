@@ -69,7 +69,7 @@ impl World {
         let definition = TaskDefinition { definition, ..fixture::definition("web", 1, 1, 1) };
         let mut machine = Machine::new();
         machine.define(&definition);
-        (0..HOSTS).for_each(|number| machine.register(fixture::instance(number.into(), "a", 1024, 1024)));
+        (1..=HOSTS).for_each(|number| machine.register(fixture::instance(number.into(), "a", 1024, 1024)));
         let mut world = Self { state: machine.state, definition };
         (0..2).for_each(|number| world.put_namespace(number, Kind::Private));
         let zone = route53::Zone {
@@ -94,7 +94,7 @@ impl World {
             world.put_service(service, 0, &["sg-0".to_owned()], connect, Vec::new());
             for task in 0..tasks {
                 let address = [100, 64, service.to_le_bytes()[0], task.to_le_bytes()[0]].into();
-                world.put_task(service * tasks + task, (service, 0), vec!["sg-0".to_owned()], address);
+                world.put_task(service * tasks + task, (service, 1), vec!["sg-0".to_owned()], address);
             }
         }
         world.state.rebuild_index();
@@ -252,7 +252,7 @@ impl World {
     }
 
     fn change_host(&mut self, dice: &mut Dice) {
-        let mut host = fixture::instance(dice.below(HOSTS).into(), "a", 1024, 1024);
+        let mut host = fixture::instance((dice.below(HOSTS) + 1).into(), "a", 1024, 1024);
         host.connected = dice.percent(70);
         // The first is in the VPC's block, which changes what a rule with that block means.
         host.address = Some((*dice.pick(&[[10, 0, 9, 1], [192, 168, 0, 1], [192, 168, 0, 2]])).into());
@@ -301,7 +301,7 @@ impl World {
             let address = addresses().nth(usize::try_from(2 * number + dice.below(2)).expect("it is small"));
             self.put_task(
                 number,
-                (dice.below(SERVICES), dice.below(HOSTS)),
+                (dice.below(SERVICES), dice.below(HOSTS) + 1),
                 groups,
                 address.expect("it has one"),
             );
