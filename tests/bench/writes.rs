@@ -18,7 +18,7 @@ use berth_proto::ssm::v1::parameters_client::ParametersClient;
 use berth_tests::harness::fleet::{Fleet, Member};
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::report;
 
@@ -38,8 +38,8 @@ const VALUE_BYTES: usize = 256;
 /// Short and alternating, so that whatever else the machine does affects all stores.
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_secs(1);
-/// After a round, for the work that a store defers: Berth's audit events, and etcd's backend commit.
-const PAUSE: Duration = Duration::from_millis(300);
+/// From one round to the next. The rest is for the work that a store defers: Berth's audit events, and etcd's backend commit.
+const SLOT: Duration = Duration::from_millis(1_300);
 
 /// A connection: writes a value under the name with this number.
 type Connection = Arc<dyn Fn(usize) -> BoxFuture<'static, Result<()>> + Send + Sync>;
@@ -79,12 +79,16 @@ pub(crate) async fn measure() {
         // Creates every name, so that from here on values replace others.
         write(store, 0..64, |written| written < NAMES).await.expect("every name is written to");
     }
-    tokio::time::sleep(PAUSE).await;
+    let mut slots = interval(SLOT);
+    slots.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // The first tick is at once. The first slot stays empty.
+    slots.tick().await;
+    slots.tick().await;
     for (load, clients) in LOADS {
         let mut rounds: Vec<Vec<Round>> = stores.iter().map(|_| Vec::new()).collect();
         for _ in 0..ROUNDS {
             for (store, rounds) in stores.iter().zip(&mut rounds) {
-                rounds.push(round(store, clients.clone()).await.expect("every write succeeds"));
+                rounds.push(round(store, clients.clone(), &mut slots).await.expect("every write succeeds"));
             }
         }
         for (store, rounds) in stores.iter().zip(rounds) {
@@ -123,11 +127,11 @@ fn name(number: usize) -> String {
     format!("/bench/{number}")
 }
 
-async fn round(store: &Store, clients: Range<usize>) -> Result<Round> {
+async fn round(store: &Store, clients: Range<usize>, slots: &mut Interval) -> Result<Round> {
     let (began, cpu_before) = (Instant::now(), cpu(&store.pids)?);
     let latencies = write(store, clients, move |_| began.elapsed() < ROUND).await?;
     let (count, elapsed) = (f64::from(u32::try_from(latencies.len())?), began.elapsed());
-    tokio::time::sleep(PAUSE).await;
+    slots.tick().await;
     let cpu_us = (cpu(&store.pids)? - cpu_before).as_secs_f64() * 1e6 / count;
     Ok(Round { per_second: count / elapsed.as_secs_f64(), cpu_us, latencies })
 }
