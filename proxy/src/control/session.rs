@@ -81,7 +81,6 @@ enum Occasion {
 
 impl Session {
     /// The session of a proxy that opens no other sockets, has no cache, and keeps only the groups that it checks.
-    #[allow(dead_code, reason = "for simulated proxies")]
     pub(crate) fn simulated(
         controllers: Vec<String>,
         connector: Connector,
@@ -107,7 +106,6 @@ impl Session {
     }
 
     /// Makes a simulated proxy keep its whole table, as a real one does.
-    #[allow(dead_code, reason = "for simulated proxies")]
     pub(crate) fn keeping_everything(mut self) -> Self {
         self.replica.is_sparse = false;
         self

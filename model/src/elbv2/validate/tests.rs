@@ -6,13 +6,11 @@ use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
 use serde_json::{Value as Json, json};
 
-use crate::command::{Command, Envelope, Outcome};
-use crate::ecs::command::{StartTasks, StopTasks, TaskReport};
-use crate::ecs::task::{DesiredStatus, Observed, StopCode, TaskStatus};
+use crate::command::Outcome;
 use crate::ecs::validate::{service, task_set};
 use crate::elbv2::address::Pool;
 use crate::elbv2::view::table::table;
-use crate::elbv2::{self as balancers, Standing, StandingNote, validate};
+use crate::elbv2::validate;
 use crate::fixture;
 use crate::servicediscovery::view::dns::Names;
 use crate::state::State;
