@@ -7,8 +7,9 @@ mod meter;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use berth_process::clock::Clock;
+use berth_proto::cloudwatch::v1::ListMetricsRequest;
 use berth_tests::harness::fleet::{Fleet, Member};
 use berth_tests::harness::simulation::{Simulation, TASKS_PER_SERVICE};
 use berth_tests::harness::wait::{throughout, try_until};
@@ -44,29 +45,28 @@ pub(crate) async fn measure() {
     let mut columns = Vec::new();
     for size in sizes.split(',') {
         let hosts = size.trim().parse().expect("BERTH_SCALE_HOSTS is a list of numbers");
-        match Box::pin(run(hosts)).await {
-            Ok(figures) => columns.push((hosts, figures)),
-            Err(error) => panic!("scale, {hosts} hosts: {error:#}"),
-        }
+        columns.push((hosts, Box::pin(run(hosts)).await));
     }
     print_table(&columns);
 }
 
-async fn run(hosts: usize) -> Result<Figures> {
-    let (began, timeout) = (Instant::now(), seconds("BERTH_SCALE_TIMEOUT_SECONDS", 300)?);
+/// A step that fails panics while the fleet exists, which prints the controllers' logs.
+async fn run(hosts: usize) -> Figures {
+    let (began, timeout) = (Instant::now(), seconds("BERTH_SCALE_TIMEOUT_SECONDS", 300));
     let fleet = Fleet::builder().agents(0).limit(LIMIT).start().await;
     let services = hosts * TASKS_PER_HOST / TASKS_PER_SERVICE;
     let step = |step: &str| progress(hosts, &format!("{step} after {:.0?}", began.elapsed()));
-    let simulation = Box::pin(Simulation::start(fleet, (hosts, services), timeout, step)).await?;
+    let simulation = Box::pin(Simulation::start(fleet, (hosts, services), timeout, step)).await;
     let mut run = Run { simulation, hosts, timeout, figures: Vec::new() };
     run.record("set-up, s", began.elapsed().as_secs_f64());
     pause(SETTLE).await;
-    run.idle().await.context("idle")?;
-    Box::pin(run.changes()).await.context("one change")?;
-    Box::pin(run.reconnect()).await.context("all hosts reconnect")?;
-    Box::pin(run.fail_over()).await.context("leader killed")?;
-    run.count_damage().await?;
-    Ok(run.figures)
+    run.idle().await.expect("idle");
+    Box::pin(run.changes()).await.expect("one change");
+    Box::pin(run.reconnect()).await.expect("all hosts reconnect");
+    Box::pin(run.count_metrics()).await.expect("list the metrics");
+    Box::pin(run.fail_over()).await.expect("leader killed");
+    run.count_damage().await.expect("read the controllers' metrics");
+    run.figures
 }
 
 // === impl Run ===
@@ -76,7 +76,7 @@ impl Run {
     async fn idle(&mut self) -> Result<()> {
         let leader = self.simulation.fleet.leader().await;
         let meter = Meter::start(&self.simulation)?;
-        pause(seconds("BERTH_SCALE_IDLE_SECONDS", 60)?).await;
+        pause(seconds("BERTH_SCALE_IDLE_SECONDS", 60)).await;
         let used = meter.read(&self.simulation)?;
         self.record("idle: CPU of all controllers, % of a core", used.percent(used.all_controllers()));
         self.record("idle: CPU of the leader, %", used.percent(used.controllers[leader]));
@@ -119,6 +119,28 @@ impl Run {
         self.record("all hosts reconnect: traffic, MB", used.bytes / MEGABYTE);
         self.record("all hosts reconnect: CPU of the simulators, s", used.simulators);
         self.aftermath().await
+    }
+
+    /// Shows that the samples arrive. It needs a run in which a whole minute has ended.
+    async fn count_metrics(&mut self) -> Result<()> {
+        let mut client = self.simulation.fleet.api().metrics;
+        let mut request = ListMetricsRequest {
+            namespace: Some("AWS/ECS".to_owned()),
+            metric_name: Some("CPUUtilization".to_owned()),
+            ..ListMetricsRequest::default()
+        };
+        let mut services = 0;
+        loop {
+            let page = client.list_metrics(request.clone()).await?.into_inner();
+            let dimensions = page.metrics.iter().flat_map(|metric| &metric.dimensions);
+            services += dimensions.filter(|dimension| dimension.name() == "ServiceName").count();
+            request.next_token = page.next_token.filter(|token| !token.is_empty());
+            if request.next_token.is_none() {
+                break;
+            }
+        }
+        self.record("services with a CPUUtilization metric", services as f64);
+        Ok(())
     }
 
     async fn fail_over(&mut self) -> Result<()> {
@@ -184,9 +206,9 @@ async fn pause(period: Duration) {
     throughout("time passes", period, async || Ok(())).await;
 }
 
-fn seconds(variable: &str, default: u64) -> Result<Duration> {
-    let given = std::env::var(variable).ok().map(|text| text.parse()).transpose();
-    Ok(Duration::from_secs(given.with_context(|| format!("read {variable}"))?.unwrap_or(default)))
+fn seconds(variable: &str, default: u64) -> Duration {
+    let given = std::env::var(variable).ok().map(|text| text.parse().expect("a whole number of seconds"));
+    Duration::from_secs(given.unwrap_or(default))
 }
 
 fn millis(duration: Duration) -> f64 {

@@ -14,8 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_reach_every_host_and_none_is_lost_when_all_reconnect() {
     let fleet = Fleet::builder().agents(0).controller_flag("--task-healthy-after 1s").start().await;
-    let mut simulation =
-        Box::pin(Simulation::start(fleet, (HOSTS, SERVICES), TIMEOUT, |_| {})).await.unwrap();
+    let mut simulation = Box::pin(Simulation::start(fleet, (HOSTS, SERVICES), TIMEOUT, |_| {})).await;
     simulation.change_route().await.unwrap();
     simulation.change_name().await.unwrap();
     let closed = simulation.disconnect_all().unwrap();

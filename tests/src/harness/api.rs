@@ -51,7 +51,7 @@ const DESCRIBE_MAX: usize = 100;
 #[derive(Clone, Debug)]
 pub struct Bounded(Signer);
 
-/// See the module. Cheap to clone.
+/// See the module. Cheap to clone. Clients that few tests use are boxed, because many futures hold an `Api`.
 #[derive(Clone, Debug)]
 pub struct Api {
     /// Clusters.
@@ -73,17 +73,17 @@ pub struct Api {
     /// Their ports.
     pub listeners: ListenersClient<Signed>,
     /// The rules of listeners.
-    pub rules: RulesClient<Signed>,
+    pub rules: Box<RulesClient<Signed>>,
     /// What they forward to.
     pub target_groups: TargetGroupsClient<Signed>,
     /// Security groups.
-    pub security_groups: SecurityGroupsClient<Signed>,
+    pub security_groups: Box<SecurityGroupsClient<Signed>>,
     /// Cloud Map's namespaces.
-    pub namespaces: discovery::namespaces_client::NamespacesClient<Signed>,
+    pub namespaces: Box<discovery::namespaces_client::NamespacesClient<Signed>>,
     /// Cloud Map's services.
-    pub discovery_services: discovery::services_client::ServicesClient<Signed>,
+    pub discovery_services: Box<discovery::services_client::ServicesClient<Signed>>,
     /// Cloud Map's instances.
-    pub discovery_instances: discovery::instances_client::InstancesClient<Signed>,
+    pub discovery_instances: Box<discovery::instances_client::InstancesClient<Signed>>,
     /// Tasks.
     pub tasks: TasksClient<Signed>,
     /// Container instances.
@@ -131,22 +131,25 @@ impl Api {
             capacity_providers: CapacityProvidersClient::with_interceptor(channel.clone(), signer.clone()),
             capacity: CapacityClient::with_interceptor(channel.clone(), signer.clone()),
             load_balancers: LoadBalancersClient::with_interceptor(channel.clone(), signer.clone()),
-            rules: RulesClient::with_interceptor(channel.clone(), signer.clone()),
+            rules: Box::new(RulesClient::with_interceptor(channel.clone(), signer.clone())),
             listeners: ListenersClient::with_interceptor(channel.clone(), signer.clone()),
             target_groups: TargetGroupsClient::with_interceptor(channel.clone(), signer.clone()),
-            security_groups: SecurityGroupsClient::with_interceptor(channel.clone(), signer.clone()),
-            namespaces: discovery::namespaces_client::NamespacesClient::with_interceptor(
+            security_groups: Box::new(SecurityGroupsClient::with_interceptor(
                 channel.clone(),
                 signer.clone(),
-            ),
-            discovery_services: discovery::services_client::ServicesClient::with_interceptor(
+            )),
+            namespaces: Box::new(discovery::namespaces_client::NamespacesClient::with_interceptor(
                 channel.clone(),
                 signer.clone(),
-            ),
-            discovery_instances: discovery::instances_client::InstancesClient::with_interceptor(
+            )),
+            discovery_services: Box::new(discovery::services_client::ServicesClient::with_interceptor(
                 channel.clone(),
                 signer.clone(),
-            ),
+            )),
+            discovery_instances: Box::new(discovery::instances_client::InstancesClient::with_interceptor(
+                channel.clone(),
+                signer.clone(),
+            )),
             tasks: TasksClient::with_interceptor(channel.clone(), signer.clone()),
             instances: ContainerInstancesClient::with_interceptor(channel.clone(), signer.clone()),
             registries: RegistriesClient::with_interceptor(channel.clone(), signer.clone()),

@@ -19,6 +19,7 @@ use super::wait::try_until;
 use super::{binary, http};
 
 pub use workload::{TASKS_PER_SERVICE, Workload};
+use workload::{WATCHED_GROUP, WATCHED_NAME};
 
 /// The prefix of the hosts' names, by which a controller matches a proxy with its instance.
 const HOST: &str = "sim";
@@ -48,47 +49,38 @@ impl Simulation {
     /// Starts three hosts or more beside the controllers of a fleet without agents, and runs the services on them. Each step
     /// may take `timeout`, and is passed to `progress` when it is done.
     ///
-    /// # Errors
-    /// When a step fails or times out. The error says how far it got.
+    /// # Panics
+    /// When a step fails or times out. The message says how far it got, and the controllers' logs are printed.
     pub async fn start(
         fleet: Fleet,
         (hosts, services): (usize, usize),
         timeout: Duration,
         progress: impl Fn(&str),
-    ) -> Result<Self> {
-        ensure!(hosts >= 3, "each of the three zones needs a host");
-        let mut workload = Box::pin(Workload::prepare(&fleet.api(), services, timeout)).await?;
+    ) -> Self {
+        assert!(hosts >= 3, "each of the three zones needs a host");
+        let api = fleet.api();
+        let mut workload =
+            Box::pin(Workload::prepare(&api, services, timeout)).await.expect("prepare services");
         progress("load balancers, namespaces, security groups and task definitions are created");
-        // Room for 36 tasks on each host.
-        let flags = format!(
-            "--runtime sim --sim-full --sim-count {hosts} --host-name {HOST} --zone a,b,c --cpu-units 4608 --sim-watch {}",
-            workload::WATCHED_NAME
-        );
-        let agents = spawn(&fleet, "agents", "agent", &flags).await?;
-        try_until(timeout, async || {
-            let registered = fleet.api().cluster().await?.registered_container_instances_count();
-            ensure!(usize::try_from(registered)? == hosts, "{registered} of {hosts} hosts are registered");
-            Ok(())
-        })
-        .await?;
+        let agents = start_agents(&fleet, hosts, timeout).await.expect("start the agents");
         progress("hosts are registered");
-        Box::pin(workload.create_services(&fleet.api(), timeout)).await?;
+        Box::pin(workload.create_services(&api, timeout)).await.expect("create services");
         progress("services are created");
-        let watch = format!("--sim-watch {}", workload::WATCHED_GROUP);
+        let watch = format!("--sim-watch {WATCHED_GROUP}");
         let flags = format!("--sim-count {} --host-name {HOST} {watch}", hosts - 1);
-        let proxies = spawn(&fleet, "proxies", "proxy", &flags).await?;
+        let proxies = spawn(&fleet, "proxies", "proxy", &flags).await.expect("start the proxies");
         let flags = format!("--sim-count 1 --host-name {HOST}-{} {watch}", hosts - 1);
-        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await?;
-        workload.await_tasks(&fleet.api(), timeout).await?;
+        let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("start the last proxy");
+        workload.await_tasks(&api, timeout).await.expect("tasks start");
         progress("tasks are running");
         let (targets, records) = (0, 0);
         let mut simulation =
             Self { agents, proxies, whole_proxy, fleet, workload, hosts, timeout, targets, records };
-        simulation.change_all(Clock::system().unix_ms()).await?;
+        simulation.change_all(Clock::system().unix_ms()).await.expect("all hosts get a change");
         progress("proxies and agents are up to date");
-        simulation.workload.await_steady(&simulation.fleet.api(), timeout).await?;
+        simulation.workload.await_steady(&api, timeout).await.expect("services become steady");
         progress("deployments are complete and targets are healthy");
-        Ok(simulation)
+        simulation
     }
 
     /// Registers a target. Returns the time from the request until the last proxy had it.
@@ -186,6 +178,20 @@ impl Simulation {
         })
         .await
     }
+}
+
+async fn start_agents(fleet: &Fleet, hosts: usize, timeout: Duration) -> Result<Daemon> {
+    // Room for 36 tasks on each host.
+    let host = format!("--host-name {HOST} --zone a,b,c --cpu-units 4608");
+    let flags = format!("--runtime sim --sim-full --sim-count {hosts} --sim-watch {WATCHED_NAME} {host}");
+    let agents = spawn(fleet, "agents", "agent", &flags).await?;
+    try_until(timeout, async || {
+        let registered = fleet.api().cluster().await?.registered_container_instances_count();
+        ensure!(usize::try_from(registered)? == hosts, "{registered} of {hosts} hosts are registered");
+        Ok(())
+    })
+    .await?;
+    Ok(agents)
 }
 
 async fn spawn(fleet: &Fleet, name: &str, component: &str, flags: &str) -> Result<Daemon> {

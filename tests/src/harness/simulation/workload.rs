@@ -321,9 +321,9 @@ impl Team {
 
 /// Repeats a call as long as the controllers are busy or have no leader.
 async fn retry<T>(timeout: Duration, attempt: impl AsyncFn() -> Result<Response<T>, Status>) -> Result<T> {
-    let is_temporary = |code| matches!(code, Code::Unavailable | Code::Aborted | Code::ResourceExhausted);
+    let temporary = [Code::Unavailable, Code::Aborted, Code::ResourceExhausted, Code::DeadlineExceeded];
     let outcome = try_until(timeout, async || match attempt().await {
-        Err(status) if is_temporary(status.code()) => bail!(status),
+        Err(status) if temporary.contains(&status.code()) => bail!(status),
         outcome => Ok(outcome),
     });
     Ok(outcome.await??.into_inner())
