@@ -1,7 +1,7 @@
 # The ways into this repository. `make` alone lists them.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak fuzz proto-lock
+.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
@@ -67,6 +67,11 @@ bench: images ## run the benchmarks; prints results, asserts nothing
 soak: images ## churn for SOAK_MINUTES (10) and watch memory and disk
 	cargo build --locked --workspace
 	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-soak $(or $(SOAK_MINUTES),10)
+
+chaos: images ## inject faults for CHAOS_MINUTES (10) from CHAOS_SEED, or test the checks with CHAOS_PLANT=all; needs root
+	cargo build --locked --workspace
+	@$(or $(CARGO_TARGET_DIR),target)/debug/berth-chaos --minutes $(or $(CHAOS_MINUTES),10) \
+		$(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(CHAOS_PLANT),--plant $(CHAOS_PLANT))
 
 fuzz: setup ## fuzz the parsers, FUZZ_SECONDS (60) for each target
 	@deploy/fuzz.sh $(or $(FUZZ_SECONDS),60)

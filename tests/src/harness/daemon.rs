@@ -95,6 +95,13 @@ impl Daemon {
         state.is_some_and(|stat| !stat.contains(") Z "))
     }
 
+    /// How it exited, if it did so by itself. It can then be started again.
+    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.child.as_mut()?.try_wait().ok()??;
+        (self.child, self.pid, self.is_frozen) = (None, None, false);
+        Some(status)
+    }
+
     /// Its process, when it runs.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {

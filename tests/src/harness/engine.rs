@@ -86,7 +86,10 @@ impl Engine {
     }
 
     /// What its API answers. Tests look again and again, and a `docker` each time would be a load of its own.
-    fn ask(&self, path: &str) -> Result<Value> {
+    ///
+    /// # Errors
+    /// When it fails, or does not respond within a minute.
+    pub fn ask(&self, path: &str) -> Result<Value> {
         let socket = self.address().trim_start_matches("unix://");
         let mut connection = UnixStream::connect(socket).with_context(|| format!("connect to {socket}"))?;
         connection.set_read_timeout(Some(PATIENCE))?;

@@ -170,6 +170,22 @@ impl Hosts {
         super::command::output(&mut command).map(drop)
     }
 
+    /// Starts the engine of a host. It may not be ready yet.
+    ///
+    /// # Errors
+    /// When the host is off.
+    pub fn start_engine(&self, index: usize) -> Result<()> {
+        self.hosts[index].start_engine()
+    }
+
+    /// The start of a command line that runs in the switch's network. Its port `p0` leads to this process, and `p1` to the first host.
+    #[must_use]
+    pub fn on_switch(&self) -> Command {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net=/run/netns/{}", self.network.switch())).arg("--");
+        command
+    }
+
     /// Starts the engine that [`Self::kill_engine`] ended, and waits until it answers.
     ///
     /// # Errors
@@ -341,7 +357,10 @@ fn load_images(engine: &Engine) -> Result<()> {
 }
 
 /// Copies images from the machine's own engine, unless `engine` has them all.
-pub(super) fn copy_images(images: &[&str], engine: &Engine) -> Result<()> {
+///
+/// # Errors
+/// When an image is missing or an engine fails.
+pub fn copy_images(images: &[&str], engine: &Engine) -> Result<()> {
     if images.iter().all(|image| engine.has_image(image)) {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! A very small HTTP client: one GET, with a deadline.
+//! A very small HTTP client: one request, with a deadline.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -52,19 +52,27 @@ pub async fn ask(
 }
 
 async fn get_within(deadline: Duration, address: SocketAddr, path: &str) -> Result<String> {
-    let answer = timeout(deadline, exchange(address, path))
+    request(deadline, address, "GET", path).await
+}
+
+/// The body of the response to a request without a body.
+///
+/// # Errors
+/// When there is no response by the deadline, or its status is not 200.
+pub async fn request(deadline: Duration, address: SocketAddr, method: &str, path: &str) -> Result<String> {
+    let answer = timeout(deadline, exchange(address, method, path))
         .await
-        .with_context(|| format!("GET {path} of {address}"))??;
+        .with_context(|| format!("{method} {path} of {address}"))??;
     match answer.split_once("\r\n\r\n") {
         Some((head, body)) if head.starts_with("HTTP/1.1 200") => Ok(body.to_owned()),
-        _ => bail!("GET {path} of {address}: {}", answer.lines().next().unwrap_or("no answer")),
+        _ => bail!("{method} {path} of {address}: {}", answer.lines().next().unwrap_or("no answer")),
     }
 }
 
-async fn exchange(address: SocketAddr, path: &str) -> Result<String> {
+async fn exchange(address: SocketAddr, method: &str, path: &str) -> Result<String> {
     let mut connection =
         TcpStream::connect(address).await.with_context(|| format!("connect to {address}"))?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    let request = format!("{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer).await?;

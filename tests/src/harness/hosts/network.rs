@@ -106,7 +106,7 @@ impl Network {
         format!("berth-{}-h{number}", self.slot)
     }
 
-    fn switch(&self) -> String {
+    pub(super) fn switch(&self) -> String {
         format!("berth-{}-sw", self.slot)
     }
 }

@@ -1,0 +1,6 @@
+//! The checks of the cluster. `exclusive` runs all the time, and the others after each round.
+
+pub(crate) mod durability;
+pub(crate) mod exclusive;
+pub(crate) mod leaks;
+pub(crate) mod recovery;

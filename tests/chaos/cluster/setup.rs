@@ -1,0 +1,181 @@
+//! Builds the hosts, starts Berth on them and deploys the shop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use berth_process::identity::AdminIdentity;
+use berth_tests::harness::api::Api;
+use berth_tests::harness::binary;
+use berth_tests::harness::command::output;
+use berth_tests::harness::daemon::Daemon;
+use berth_tests::harness::hosts::{Hosts, Kind, copy_images};
+use berth_tests::harness::slot::Slot;
+use berth_tests::harness::timing::ELECTION_TIMEOUT;
+use berth_tests::harness::{control_groups, wait};
+
+use super::{Cluster, IMAGES, OPS_PORTS, RPC_PORT, Server, host_name, mount_point};
+use crate::kernel::Kernel;
+use crate::schedule::{Disk, HOSTS, Program};
+use crate::violation::Alarm;
+
+const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/examples/shop/compose.yaml");
+const DISK_SIZES: [(Disk, &str); 2] = [(Disk::Berth, "512m"), (Disk::Engine, "768m")];
+const START_DEADLINE: Duration = Duration::from_secs(180);
+
+/// Runs in a session of its own, as under systemd. Linux may schedule sessions as groups, which have their own niceness.
+const LAUNCHER: &str =
+    r#"[ ! -e /proc/self/autogroup ] || echo $0 >/proc/self/autogroup; exec nice -n $0 env "$@""#;
+
+/// Frequent snapshots make a controller that was down install one. Stopped tasks must not pile up for a week.
+const CONTROLLER_FLAGS: &str = "--snapshot-entries 300 --stopped-task-retention 5m";
+const AGENT_FLAGS: &str =
+    "--cpu-units 4096 --memory-mib 4096 --image-pull-behavior prefer-cached --container-cleanup-wait 5s";
+
+// === impl Cluster ===
+
+impl Cluster {
+    /// Everything but Berth's processes. After `limit` the program is aborted.
+    pub(crate) async fn prepare(logs: &Path, limit: Duration) -> Result<Self> {
+        let slot = Slot::take_for(limit)?;
+        let dirs: Vec<PathBuf> = (0..HOSTS).map(|host| slot.dir().join(host_name(host))).collect();
+        for dir in &dirs {
+            for (disk, size) in DISK_SIZES {
+                let point = mount_point(dir, disk);
+                fs::create_dir_all(&point).with_context(|| format!("create {}", point.display()))?;
+                output(
+                    Command::new("mount")
+                        .args(["-t", "tmpfs", "-o", &format!("size={size}"), "disk"])
+                        .arg(point),
+                )?;
+            }
+        }
+        let hosts = Hosts::start(&slot, &[true; HOSTS], Kind::default()).await?;
+        let addresses: Vec<String> =
+            (0..HOSTS).map(|host| format!("{}:{RPC_PORT}", hosts.address(host))).collect();
+        let home = slot.dir().join("identity");
+        let mut init = Command::new(binary::path("berth")?);
+        init.args(["init", "--endpoint", &addresses.join(","), "--dir"]).arg(&home);
+        output(init.env("HOME", slot.dir()).env("BERTH_HOME", &home))?;
+        let identity = AdminIdentity::load(&home.join("admin.json"))?;
+        let mut cluster = Self {
+            servers: BTreeMap::new(),
+            hosts,
+            engines: [None; HOSTS],
+            started: BTreeMap::new(),
+            down: BTreeSet::new(),
+            full_disks: BTreeSet::new(),
+            topology: Arc::default(),
+            kernel: Kernel::new(
+                slot.number(),
+                dirs.iter().map(|dir| mount_point(dir, Disk::Engine)).collect(),
+            ),
+            alarm: Alarm::default(),
+            notes: Vec::new(),
+            apis: addresses.iter().map(|address| Api::at(address, &identity)).collect(),
+            logs: logs.to_owned(),
+            identity,
+            slot,
+        };
+        for host in 0..HOSTS {
+            copy_images(&IMAGES, &cluster.hosts.engine(host))?;
+            cluster.finish_boot(host)?;
+            cluster.set_clock(host, 0)?;
+            for (program, port) in OPS_PORTS {
+                let daemon = cluster.daemon(host, program, port)?;
+                cluster.servers.insert((host, program), Server { daemon, had_full_disk: false });
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Starts Berth, and applies the example's Compose file.
+    pub(crate) async fn deploy(&mut self) -> Result<()> {
+        for (program, _) in OPS_PORTS {
+            for host in 0..HOSTS {
+                self.spawn(host, program)?;
+                self.servers.get_mut(&(host, program)).context("it was prepared")?.daemon.ready().await?;
+            }
+        }
+        wait::try_until(START_DEADLINE, async || {
+            let instances = self.apis[0].instances().await?;
+            ensure!(
+                instances.iter().filter(|it| it.agent_connected()).count() == HOSTS,
+                "agents are missing"
+            );
+            Ok(())
+        })
+        .await?;
+        let mut apply = self.berth()?;
+        apply.args(["apply", "-f", COMPOSE_FILE, "--wait"]);
+        output(apply.envs([("DB_PASSWORD", "chaos"), ("START_SECONDS", "3")])).map(drop)
+    }
+
+    /// Sets how far the wall clock of Berth's processes on a host is from the machine's.
+    pub(crate) fn set_clock(&self, host: usize, offset_s: i64) -> Result<()> {
+        let (file, draft) = (self.clock_file(host), self.host_dir(host).join("clock.new"));
+        fs::write(&draft, format!("{offset_s:+}\n"))?;
+        fs::rename(draft, &file).with_context(|| format!("write {}", file.display()))
+    }
+
+    fn clock_file(&self, host: usize) -> PathBuf {
+        self.host_dir(host).join("clock")
+    }
+
+    fn daemon(&self, host: usize, program: Program, ops_port: u16) -> Result<Daemon> {
+        let role = format!("{program:?}").to_lowercase();
+        let name = format!("{}-{role}", host_name(host));
+        let dir = self.logs.join(&name);
+        fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+        // As in the other tests, controllers run at a higher priority and with a longer election timeout.
+        let niceness = if program == Program::Controller { "-5" } else { "0" };
+        let mut arguments = ["sh", "-c", LAUNCHER, niceness].map(str::to_owned).to_vec();
+        arguments.extend([
+            format!("{}={}", ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1),
+            format!("LD_PRELOAD={}", libfaketime()?),
+            format!("FAKETIME_TIMESTAMP_FILE={}", self.clock_file(host).display()),
+            "FAKETIME_CACHE_DURATION=1".to_owned(),
+            "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
+            "NO_FAKE_STAT=1".to_owned(),
+            binary::path(&format!("berth-{role}"))?.display().to_string(),
+            format!("--identity={}/identity/{role}.json", self.slot.dir().display()),
+            format!("--data-dir={}/{role}", self.disk(host, Disk::Berth).display()),
+            format!("--ops-listen={}:{ops_port}", self.hosts.address(host)),
+        ]);
+        arguments.extend(self.flags(host, program).split(' ').map(str::to_owned));
+        Ok(Daemon::new(&name, "setsid".into(), arguments, &dir))
+    }
+
+    fn flags(&self, host: usize, program: Program) -> String {
+        let all = (0..HOSTS).map(|host| self.controller_address(host)).collect::<Vec<_>>().join(",");
+        let client = format!("--controllers {all} --host-name {}", host_name(host));
+        match program {
+            Program::Controller => {
+                let entry = if host == 0 {
+                    "--bootstrap".to_owned()
+                } else {
+                    format!("--join {}", self.controller_address(0))
+                };
+                let (address, pool) = (self.controller_address(host), self.virtual_ip());
+                format!("{CONTROLLER_FLAGS} {entry} --listen {address} --traffic-addresses {pool}")
+            }
+            Program::Agent => {
+                let (engine, parent) = (self.hosts.engine(host), control_groups::above(self.slot.number()));
+                let docker = format!("--docker-host {} --docker-cgroup-parent {parent}", engine.address());
+                format!("{AGENT_FLAGS} {client} {docker} --zone zone-{0} --attribute host={0}", host + 1)
+            }
+            Program::Proxy | Program::Engine => client,
+        }
+    }
+}
+
+fn libfaketime() -> Result<String> {
+    let folders =
+        [format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH), "/usr/lib64".into(), "/usr/lib".into()];
+    let mut paths = folders.into_iter().map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
+    paths.find(|path| Path::new(path).exists()).context("libfaketime is missing: run `deploy/setup.sh tests`")
+}

@@ -1,0 +1,253 @@
+//! Injects faults and heals them. An injection returns only after its effect was observed, and fails otherwise.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use berth_process::clock::Clock;
+use berth_proto::ssm::v1::GetParameterRequest;
+use berth_proto::ssm::v1::parameters_client::ParametersClient;
+use berth_tests::harness::command::{output, signal};
+use berth_tests::harness::wait::try_until;
+
+use crate::cluster::{Cluster, OPS_PORTS, RPC_PORT, host_name};
+use crate::kernel::{self, Container};
+use crate::schedule::{Cut, Disk, Fault, HOSTS, Kind, Program};
+
+const EFFECT_DEADLINE: Duration = Duration::from_secs(60);
+/// How far in the future the token is with which a controller's clock is read.
+const PROBE_LEAD_S: i64 = 86_400;
+
+/// A fault that is in effect.
+pub(crate) struct Active {
+    pub(crate) kind: Kind,
+    pub(crate) host: usize,
+    pub(crate) description: String,
+    /// Its position in the round.
+    position: usize,
+    container: Option<Container>,
+}
+
+pub(crate) async fn inject(
+    cluster: &mut Cluster,
+    fault: Fault,
+    host: usize,
+    position: usize,
+) -> Result<Active> {
+    let description = format!("{:?} on {}", fault.kind, host_name(host));
+    let mut active = Active { kind: fault.kind, host, description, position, container: None };
+    match fault.kind {
+        Kind::ClockForward | Kind::ClockBack => {
+            step_clock(cluster, host, fault.clock_step_s()).await?;
+            active.description += &format!(" by {} s", fault.clock_step_s());
+        }
+        Kind::Partition(cut) => partition(cluster, host, cut, position).await?,
+        Kind::FullDisk(disk) => {
+            cluster.full_disks.insert((host, disk));
+            try_until(EFFECT_DEADLINE, async || fill(cluster, host, disk)).await?;
+        }
+        Kind::KillContainer | Kind::FreezeContainer => {
+            let container =
+                try_until(EFFECT_DEADLINE, async || hit_container(cluster, fault, host).await).await?;
+            active.description =
+                format!("{:?} {} on {}", fault.kind, container.name(), host_name(container.host));
+            active.container = Some(container);
+        }
+        Kind::Kill(program) => kill(cluster, host, program).await?,
+        Kind::Freeze(program) => {
+            let pid = cluster.pid(host, program).context("the program is not running")?;
+            cluster.signal(host, program, "STOP");
+            reaches(pid, Some('T')).await?;
+        }
+        Kind::KillAllControllers => {
+            for host in 0..HOSTS {
+                if !cluster.down.contains(&(host, Program::Controller)) {
+                    kill(cluster, host, Program::Controller).await?;
+                }
+            }
+            active.description = format!("{:?}", fault.kind);
+        }
+        Kind::PowerCut => {
+            let init = cluster.topology.lock().inits[host].context("the host is off")?;
+            cluster.power_off(host);
+            // The kernel lets an init process exit only after all others of its namespace.
+            reaches(init, None).await?;
+        }
+    }
+    Ok(active)
+}
+
+// === impl Active ===
+
+impl Active {
+    /// Faults are healed in the reverse order of their injection.
+    pub(crate) async fn heal(self, cluster: &mut Cluster) -> Result<()> {
+        let host = self.host;
+        match self.kind {
+            Kind::ClockForward | Kind::ClockBack => cluster.set_clock(host, 0)?,
+            Kind::Partition(cut) => {
+                output(
+                    cluster
+                        .hosts
+                        .on_switch()
+                        .arg("nft")
+                        .arg(format!("delete table bridge fault{}", self.position)),
+                )?;
+                let mut topology = cluster.topology.lock();
+                let remaining = topology.cuts.len() - silenced(host, cut).len();
+                topology.cuts.truncate(remaining);
+            }
+            Kind::FullDisk(disk) => {
+                fs::remove_dir_all(cluster.disk(host, disk).join("ballast"))?;
+                cluster.full_disks.remove(&(host, disk));
+            }
+            Kind::KillContainer => {}
+            Kind::FreezeContainer => {
+                self.container.iter().flat_map(Container::pids).for_each(|pid| signal(pid, "CONT"))
+            }
+            Kind::Kill(program) => cluster.down.retain(|down| *down != (host, program)),
+            Kind::Freeze(program) => cluster.signal(host, program, "CONT"),
+            Kind::KillAllControllers => cluster.down.retain(|(_, program)| *program != Program::Controller),
+            Kind::PowerCut => cluster.power_on(host).await?,
+        }
+        Ok(())
+    }
+}
+
+async fn reaches(pid: u32, state: Option<char>) -> Result<()> {
+    try_until(EFFECT_DEADLINE, async || {
+        ensure!(kernel::state(pid) == state, "process {pid} is in state {:?}", kernel::state(pid));
+        Ok(())
+    })
+    .await
+}
+
+async fn kill(cluster: &mut Cluster, host: usize, program: Program) -> Result<()> {
+    let pid = cluster.pid(host, program).context("the program is not running")?;
+    cluster.down.insert((host, program));
+    cluster.kill(host, program);
+    reaches(pid, None).await
+}
+
+/// Fails if the container exits by itself first. Another one is then chosen.
+async fn hit_container(cluster: &Cluster, fault: Fault, host: usize) -> Result<Container> {
+    let mut containers = cluster.kernel.containers();
+    if containers.iter().any(|container| container.host == host) {
+        containers.retain(|container| container.host == host);
+    }
+    ensure!(!containers.is_empty(), "no container is running");
+    containers.sort_by_cached_key(Container::name);
+    // Every other choice is the first by name: the database, if it is on this host.
+    let container = containers.swap_remove(fault.choice % 2 * (fault.choice / 2) % containers.len());
+    let is_kill = fault.kind == Kind::KillContainer;
+    let pids = container.pids();
+    let first = *pids.first().context("the container has exited")?;
+    pids.iter().for_each(|pid| signal(*pid, if is_kill { "KILL" } else { "STOP" }));
+    try_until(EFFECT_DEADLINE, async || {
+        ensure!(
+            kernel::state(first).is_none_or(|state| !is_kill && state == 'T'),
+            "process {first} still runs"
+        );
+        Ok(())
+    })
+    .await?;
+    if !is_kill && kernel::state(first).is_none() {
+        container.pids().into_iter().for_each(|pid| signal(pid, "CONT"));
+        anyhow::bail!("the container has exited");
+    }
+    Ok(container)
+}
+
+async fn step_clock(cluster: &Cluster, host: usize, offset_s: i64) -> Result<()> {
+    for (program, _) in OPS_PORTS {
+        let pid = cluster.pid(host, program).context("the program is not running")?;
+        let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
+        ensure!(maps.contains("libfaketime"), "the {program:?} has not loaded libfaketime");
+    }
+    cluster.set_clock(host, offset_s)?;
+    // A controller that rejects a token from the future says how early it is, and so what time it has.
+    try_until(EFFECT_DEADLINE, async || {
+        let (clock, _) = Clock::manual(Clock::system().unix_ms() + 1_000 * PROBE_LEAD_S);
+        let mut client = ParametersClient::new(cluster.connect(host, clock));
+        let status =
+            client.get_parameter(GetParameterRequest::default()).await.err().context("it was accepted")?;
+        let early_s = status.message().split(' ').find_map(|word| word.parse::<i64>().ok());
+        let seen_s = PROBE_LEAD_S - early_s.with_context(|| status.to_string())?;
+        ensure!((seen_s - offset_s).abs() <= 3, "the controller's clock is off by {seen_s} s");
+        Ok(())
+    })
+    .await
+}
+
+/// Fails if a write still succeeds afterwards, because something was deleted meanwhile.
+fn fill(cluster: &Cluster, host: usize, disk: Disk) -> Result<()> {
+    let dir = cluster.disk(host, disk).join("ballast");
+    fs::create_dir_all(&dir)?;
+    // The bulk is allocated without writing it, and with some room for concurrent writers.
+    let script = "fallocate --length $(($(stat -f -c '%a * %S' .) - 1048576)) bulk";
+    let _ = output(Command::new("sh").args(["-c", script]).current_dir(&dir));
+    let mut rest = File::options().create(true).append(true).open(dir.join("rest"))?;
+    while rest.write_all(&[1; 4_096]).is_ok() {}
+    let probe = fs::write(dir.join("probe"), [1; 8_192]);
+    ensure!(probe.is_err_and(|error| error.kind() == ErrorKind::StorageFull), "the disk is not full");
+    Ok(())
+}
+
+async fn partition(cluster: &Cluster, host: usize, cut: Cut, position: usize) -> Result<()> {
+    let links = links(host, cut);
+    let only = if matches!(cut, Cut::OutboundRpc | Cut::InboundRpc) {
+        format!("tcp dport {RPC_PORT}")
+    } else {
+        String::new()
+    };
+    let mut ports: Vec<(usize, usize)> = links.iter().map(|(from, to)| (from + 1, to + 1)).collect();
+    if cut == Cut::Isolated {
+        ports.extend([(0, host + 1), (host + 1, 0)]);
+    }
+    // A later fault gets an earlier hook, so that its counters see the probe.
+    let table = format!("bridge fault{position}");
+    let mut script = format!(
+        "add table {table}; add chain {table} cut {{ type filter hook forward priority {}; }}",
+        9 - position
+    );
+    for (from, to) in ports {
+        script += &format!("; add rule {table} cut iifname p{from} oifname p{to} {only} counter drop");
+    }
+    cluster.topology.lock().cuts.extend(silenced(host, cut));
+    output(cluster.hosts.on_switch().args(["nft", &script]))?;
+    let (from, to) = links[0];
+    let probe = format!("timeout 1 bash -c ': </dev/tcp/{}/{RPC_PORT}'", cluster.hosts.address(to));
+    try_until(EFFECT_DEADLINE, async || {
+        ensure!(
+            cluster.on_host(from, &probe).is_err(),
+            "{} still reaches {}",
+            host_name(from),
+            host_name(to)
+        );
+        let rules = output(cluster.hosts.on_switch().args(["nft", &format!("list table {table}")]))?;
+        ensure!(
+            rules.split("counter packets ").skip(1).any(|count| !count.starts_with('0')),
+            "nothing was dropped"
+        );
+        Ok(())
+    })
+    .await
+}
+
+/// The directions between hosts that a cut affects.
+fn links(host: usize, cut: Cut) -> Vec<(usize, usize)> {
+    let (next, last) = ((host + 1) % HOSTS, (host + 2) % HOSTS);
+    match cut {
+        Cut::Isolated | Cut::FromHosts => vec![(host, next), (host, last), (next, host), (last, host)],
+        Cut::FromOneHost => vec![(host, next), (next, host)],
+        Cut::Outbound | Cut::OutboundRpc => vec![(host, next), (host, last)],
+        Cut::Inbound | Cut::InboundRpc => vec![(next, host), (last, host)],
+    }
+}
+
+/// Those in which not even ARP passes.
+fn silenced(host: usize, cut: Cut) -> Vec<(usize, usize)> {
+    if matches!(cut, Cut::OutboundRpc | Cut::InboundRpc) { Vec::new() } else { links(host, cut) }
+}

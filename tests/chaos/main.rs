@@ -1,0 +1,116 @@
+//! `make chaos`: runs the shop example on three hosts under a seeded schedule of faults, and checks what Berth guarantees.
+//!
+//! Exits with 0 if all checks passed, 1 after a violation, and 2 if the run itself failed. `--plant all` exits with 0 if every
+//! planted bug failed its own check.
+#![forbid(unsafe_code)]
+
+mod changes;
+mod checks;
+mod clients;
+mod cluster;
+mod faults;
+mod history;
+mod kernel;
+mod plants;
+mod progress;
+mod report;
+mod run;
+mod schedule;
+mod violation;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use berth_process::entropy::Entropy;
+use berth_tests::harness::require_hosts;
+use berth_tests::harness::software::require_software;
+
+use crate::cluster::IMAGES;
+use crate::plants::{PLANTS, Plant};
+use crate::progress::say;
+use crate::run::Options;
+use crate::violation::Violation;
+
+const USAGE: &str =
+    "usage: berth-chaos [--minutes N] [--seed N] [--round N] [--hold SECONDS] [--plant NAME|all]
+  --round  the round of the schedule to start with
+  --hold   how long the cluster keeps running after a failure";
+
+#[tokio::main(worker_threads = 1)]
+async fn main() -> ExitCode {
+    Box::pin(start()).await.unwrap_or_else(|error| {
+        say(&format!("error: {error:#}"));
+        ExitCode::from(2)
+    })
+}
+
+async fn start() -> Result<ExitCode> {
+    let (options, plants) = parse(std::env::args().skip(1))?;
+    ensure!(require_hosts() && require_software(&IMAGES), "root, Docker and the images are required");
+    match plants[..] {
+        [] => Ok(ExitCode::from(u8::from(attempt(options, None).await?.is_some()))),
+        [plant] => {
+            ensure!(is_caught(options, plant).await?, "the planted bug did not fail its check");
+            Ok(ExitCode::FAILURE)
+        }
+        _ => {
+            let mut missed = Vec::new();
+            for plant in &plants {
+                if !is_caught(options, *plant).await? {
+                    missed.push(plant.name);
+                }
+            }
+            ensure!(missed.is_empty(), "planted bugs that did not fail their check: {missed:?}");
+            say(&format!("all {} planted bugs failed their check", plants.len()));
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+/// One run in a new cluster. Its logs are retained unless it passes.
+async fn attempt(options: Options, plant: Option<Plant>) -> Result<Option<Violation>> {
+    let name = plant.map_or_else(|| options.seed.to_string(), |plant| plant.name.to_owned());
+    let logs = std::env::temp_dir().join(format!("berth-chaos/{name}-{}", std::process::id()));
+    say(&format!("seed {}, logs in {}", options.seed, logs.display()));
+    let Err(error) = Box::pin(run::run(options, plant, &logs)).await else {
+        if std::env::var_os("BERTH_KEEP").is_none() {
+            std::fs::remove_dir_all(&logs).with_context(|| format!("remove {}", logs.display()))?;
+        }
+        return Ok(None);
+    };
+    say(&format!("FAILED with seed {}; logs are in {}", options.seed, logs.display()));
+    let violation = error.downcast::<Violation>()?;
+    say(&violation.to_string());
+    Ok(Some(violation))
+}
+
+async fn is_caught(options: Options, plant: Plant) -> Result<bool> {
+    let is_caught = attempt(options, Some(plant)).await?.is_some_and(|found| plant.explains(&found));
+    let verdict = if is_caught { "caught" } else { "NOT caught" };
+    say(&format!("planted bug {}: {verdict} by the check {:?}", plant.name, plant.check));
+    Ok(is_caught)
+}
+
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<Plant>)> {
+    let seed = Entropy::system().below(1_000_000);
+    let mut options =
+        Options { seed, length: Duration::from_secs(600), first_round: 1, hold: Duration::ZERO };
+    let mut plants = Vec::new();
+    while let Some(flag) = arguments.next() {
+        let value = arguments.next().context(USAGE)?;
+        let number = || value.parse::<u32>().map(u64::from).with_context(|| format!("{flag} {value}"));
+        match flag.as_str() {
+            "--minutes" => options.length = Duration::from_secs(60 * number()?),
+            "--seed" => options.seed = number()?,
+            "--round" => options.first_round = number()?,
+            "--hold" => options.hold = Duration::from_secs(number()?),
+            "--plant" => {
+                plants = PLANTS.into_iter().filter(|plant| value == "all" || value == plant.name).collect();
+                ensure!(!plants.is_empty(), "--plant takes `all` or one of {:?}", PLANTS.map(|it| it.name));
+            }
+            _ => bail!(USAGE),
+        }
+    }
+    Ok((options, plants))
+}

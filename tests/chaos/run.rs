@@ -1,0 +1,181 @@
+//! One run: deploys the shop, starts the clients, and plays rounds. All checks must pass before the next round starts.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::changes;
+use crate::checks::exclusive::{GRACE, Watcher};
+use crate::checks::recovery::{self, Roles};
+use crate::checks::{durability, leaks};
+use crate::clients::Clients;
+use crate::cluster::Cluster;
+use crate::faults::{self, Active};
+use crate::plants::Plant;
+use crate::progress::say;
+use crate::report::{self, Summary};
+use crate::schedule::{self, HOSTS, Round, Target};
+use crate::violation::Check;
+
+/// For each thing that must happen after the faults are healed. It covers the backoff of a service that crashed repeatedly.
+const DEADLINE: Duration = Duration::from_secs(420);
+/// For the check that a planted bug makes wait in vain.
+const PLANTED_DEADLINE: Duration = Duration::from_secs(45);
+/// Beyond the length of the run, after which the program is taken to hang.
+const OVERTIME: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    pub(crate) seed: u64,
+    pub(crate) length: Duration,
+    pub(crate) first_round: u64,
+    pub(crate) hold: Duration,
+}
+
+struct Run<'a> {
+    cluster: &'a mut Cluster,
+    clients: Clients,
+    /// The check that a planted bug must fail.
+    planted: Option<Check>,
+    summary: Summary,
+}
+
+pub(crate) async fn run(options: Options, plant: Option<Plant>, logs: &Path) -> Result<()> {
+    let mut cluster = Cluster::prepare(logs, options.length + options.hold + OVERTIME).await?;
+    let result = Box::pin(play(&mut cluster, options, plant)).await;
+    if let Err(error) = &result {
+        report::save_state(&cluster);
+        if !options.hold.is_zero() {
+            say(&format!("{error:#}\nthe cluster in {} keeps running", cluster.host_dir(0).display()));
+            sleep_until(Instant::now() + options.hold).await;
+        }
+    }
+    result
+}
+
+async fn play(cluster: &mut Cluster, options: Options, plant: Option<Plant>) -> Result<()> {
+    let watcher = Watcher::start(cluster);
+    cluster.deploy().await.context("deploy the shop")?;
+    changes::register_job(&cluster.apis[0]).await?;
+    let mut tasks = JoinSet::new();
+    let clients = Clients::start(cluster, options.seed, &mut tasks);
+    let mut run = Run { cluster, clients, planted: None, summary: Summary::default() };
+    let mut roles = run.verify(0).await?;
+    say("the shop is running, and all checks pass");
+    if let Some(plant) = plant {
+        plant.cause(run.cluster, &run.clients, roles, &mut tasks).await.context("plant the bug")?;
+        run.planted = Some(plant.check);
+        run.round(&Round { number: 1, change: None, faults: Vec::new(), hold: 2 * GRACE }, roles).await?;
+        return Ok(());
+    }
+    let start = Instant::now();
+    let rounds = schedule::rounds(options.seed).skip_while(|round| round.number < options.first_round);
+    for round in rounds.take_while(|_| start.elapsed() < options.length) {
+        roles = run.round(&round, roles).await?;
+        ensure!(tasks.try_join_next().is_none(), "a client has panicked");
+    }
+    let (clients, last_key) = (run.clients.clone(), run.clients.current_key());
+    let is_checked =
+        async |_: &Cluster| clients.has_checked(last_key).then_some(()).context("a history is incomplete");
+    run.cluster.require(Check::Recovery, DEADLINE, is_checked).await?;
+    run.cluster.alarm.check()?;
+    let summary = Summary {
+        counts: clients.records().counts.clone(),
+        writer_samples: watcher.samples.writer.load(Ordering::Relaxed),
+        address_samples: watcher.samples.addresses.load(Ordering::Relaxed),
+        ..run.summary
+    };
+    summary.check_coverage()?;
+    summary.print();
+    say(&format!("no violation in {} minutes with seed {}", start.elapsed().as_secs() / 60, options.seed));
+    Ok(())
+}
+
+// === impl Run ===
+
+impl Run<'_> {
+    async fn round(&mut self, round: &Round, roles: Roles) -> Result<Roles> {
+        let mut request = JoinSet::new();
+        if let Some(change) = round.change {
+            say(&format!("round {}: {change:?}", round.number));
+            request.spawn(changes::request(self.cluster, change, round.number));
+        }
+        let active = self.inject(round, roles).await?;
+        self.cluster.hold(round.hold).await?;
+        for fault in active.into_iter().rev() {
+            fault.heal(self.cluster).await?;
+        }
+        let healed = Instant::now();
+        say("  healed");
+        if let Some(change) = round.change {
+            let is_acknowledged =
+                async |_: &Cluster| Ok(request.try_join_next().context("the change is rejected")??);
+            self.cluster.require(Check::Recovery, DEADLINE, is_acknowledged).await?;
+            *self.summary.changes.entry(format!("{change:?}").replace('"', "")).or_default() += 1;
+        }
+        let roles = self.verify(round.number).await?;
+        for note in self.cluster.notes.drain(..) {
+            say(&format!("  {note}"));
+            *self.summary.notes.entry(note).or_default() += 1;
+        }
+        let seconds = healed.elapsed().as_secs();
+        say(&format!("  all checks pass after {seconds} s"));
+        self.summary.rounds += 1;
+        self.summary.slowest_recovery_s = self.summary.slowest_recovery_s.max(seconds);
+        Ok(roles)
+    }
+
+    async fn inject(&mut self, round: &Round, roles: Roles) -> Result<Vec<Active>> {
+        let mut active: Vec<Active> = Vec::new();
+        for fault in &round.faults {
+            self.cluster.hold(fault.delay).await?;
+            let mut host = match fault.target {
+                Target::Leader => roles.leader,
+                Target::VirtualIp => roles.virtual_ip,
+                Target::Database => roles.database,
+                Target::Host(host) => host,
+            };
+            if active.iter().any(|other| other.host == host && other.kind.collides_with(fault.kind)) {
+                host = (host + 1) % HOSTS;
+            }
+            let injected = faults::inject(self.cluster, *fault, host, active.len()).await;
+            let injected = injected.with_context(|| format!("{:?} had no effect", fault.kind))?;
+            let role = |(name, at): (&'static str, usize)| (at == host).then_some(name);
+            let roles =
+                [("leader", roles.leader), ("virtual IP", roles.virtual_ip), ("database", roles.database)];
+            say(&format!(
+                "  {} [{}]",
+                injected.description,
+                roles.into_iter().filter_map(role).collect::<Vec<_>>().join(", ")
+            ));
+            *self.summary.faults.entry(format!("{:?}", fault.kind)).or_default() += 1;
+            active.push(injected);
+        }
+        Ok(active)
+    }
+
+    async fn verify(&mut self, round: u64) -> Result<Roles> {
+        let (cluster, clients, planted) = (&mut *self.cluster, &self.clients, self.planted);
+        let deadline = |check| if planted == Some(check) { PLANTED_DEADLINE } else { DEADLINE };
+        let before = clients.records().counts.clone();
+        let has_recovered = async |cluster: &Cluster| {
+            let now = clients.records().counts.clone();
+            Box::pin(recovery::check(cluster, &before, &now)).await
+        };
+        cluster.require(Check::Recovery, deadline(Check::Recovery), &has_recovered).await?;
+        durability::check_writes(cluster, clients, round, DEADLINE).await?;
+        durability::check_rows(cluster, clients, DEADLINE).await?;
+        cluster
+            .require(Check::Leaks, deadline(Check::Leaks), async |it| Box::pin(leaks::check(it)).await)
+            .await?;
+        if let Some(panic) = cluster.panics().first() {
+            return Err(Check::Crash.violated(panic).into());
+        }
+        // Tasks may have been rebalanced meanwhile.
+        cluster.require(Check::Recovery, DEADLINE, &has_recovered).await
+    }
+}

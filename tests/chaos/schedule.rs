@@ -1,0 +1,234 @@
+//! The rounds of a run, as a pure function of the seed.
+//!
+//! Faults and changes are drawn from shuffled decks, so every kind occurs once before any occurs again.
+
+use std::time::Duration;
+
+use berth_process::entropy::Entropy;
+
+pub(crate) const HOSTS: usize = 3;
+
+/// In seconds. Tokens allow a minute of skew, so the larger steps also cut a host off.
+const CLOCK_STEPS: [i64; 4] = [20, 50, 600, 3_600];
+
+/// In seconds: shorter than any timeout, beyond that of a lost host, and beyond those of health checks.
+const HOLDS: [u64; 6] = [2, 6, 14, 18, 25, 40];
+
+const CHANGES: [Change; 9] = [
+    Change::Deploy("shop-web"),
+    Change::Deploy("shop-worker"),
+    Change::Deploy("shop-db"),
+    Change::Deploy("shop-queue"),
+    Change::ScaleWeb(2),
+    Change::ScaleWeb(3),
+    Change::MoveVolume,
+    Change::MoveVolume,
+    Change::RunJobs,
+];
+
+const KINDS: [Kind; 23] = [
+    Kind::ClockForward,
+    Kind::ClockBack,
+    Kind::Partition(Cut::Isolated),
+    Kind::Partition(Cut::FromHosts),
+    Kind::Partition(Cut::FromOneHost),
+    Kind::Partition(Cut::Outbound),
+    Kind::Partition(Cut::Inbound),
+    Kind::Partition(Cut::OutboundRpc),
+    Kind::Partition(Cut::InboundRpc),
+    Kind::FullDisk(Disk::Berth),
+    Kind::FullDisk(Disk::Engine),
+    Kind::Kill(Program::Controller),
+    Kind::Kill(Program::Agent),
+    Kind::Kill(Program::Proxy),
+    Kind::Kill(Program::Engine),
+    Kind::Freeze(Program::Controller),
+    Kind::Freeze(Program::Agent),
+    Kind::Freeze(Program::Proxy),
+    Kind::Freeze(Program::Engine),
+    Kind::KillContainer,
+    Kind::FreezeContainer,
+    Kind::KillAllControllers,
+    Kind::PowerCut,
+];
+
+/// A change is requested, one or two faults are injected, and after `hold` they are healed.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Round {
+    pub(crate) number: u64,
+    pub(crate) change: Option<Change>,
+    pub(crate) faults: Vec<Fault>,
+    pub(crate) hold: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Deploy(&'static str),
+    ScaleWeb(i32),
+    MoveVolume,
+    RunJobs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Fault {
+    pub(crate) kind: Kind,
+    pub(crate) target: Target,
+    /// From the change or the previous fault.
+    pub(crate) delay: Duration,
+    /// Selects the container, or the size of a clock step.
+    pub(crate) choice: usize,
+}
+
+/// A round injects its faults in this order, in which none prevents the verification of a later one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    ClockForward,
+    ClockBack,
+    Partition(Cut),
+    FullDisk(Disk),
+    KillContainer,
+    FreezeContainer,
+    Kill(Program),
+    Freeze(Program),
+    KillAllControllers,
+    PowerCut,
+}
+
+/// What the switch drops. Clients still reach the host, unless it is isolated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cut {
+    Isolated,
+    FromHosts,
+    FromOneHost,
+    /// Frames to the other hosts.
+    Outbound,
+    Inbound,
+    /// Connections to the other controllers. Those in the other direction work.
+    OutboundRpc,
+    InboundRpc,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Disk {
+    /// The data directories of the controller, the agent and the proxy.
+    Berth,
+    /// Images, containers and volumes.
+    Engine,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Program {
+    Controller,
+    Agent,
+    Proxy,
+    Engine,
+}
+
+/// A host, or the role that it has at the start of the round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Leader,
+    VirtualIp,
+    Database,
+    Host(usize),
+}
+
+/// The endless schedule of a seed.
+pub(crate) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
+    let random = Entropy::seeded(seed);
+    let (mut kinds, mut changes) = (Vec::new(), Vec::new());
+    (1..).map(move |number| {
+        let count = pick(&random, &[1, 2, 2, 2]);
+        let mut faults: Vec<Fault> =
+            (0..count).map(|_| fault(&random, draw(&random, &mut kinds, &KINDS))).collect();
+        faults.sort_by_key(|fault| fault.kind);
+        let change = Some(draw(&random, &mut changes, &CHANGES));
+        Round { number, change, faults, hold: Duration::from_secs(pick(&random, &HOLDS)) }
+    })
+}
+
+// === impl Fault ===
+
+impl Fault {
+    pub(crate) fn clock_step_s(self) -> i64 {
+        let size = CLOCK_STEPS[self.choice % CLOCK_STEPS.len()];
+        if self.kind == Kind::ClockBack { -size } else { size }
+    }
+}
+
+// === impl Kind ===
+
+impl Kind {
+    /// Whether both would act on the same thing if they were on one host.
+    pub(crate) fn collides_with(self, other: Self) -> bool {
+        let subject = |kind| match kind {
+            Self::Freeze(program) => Self::Kill(program),
+            Self::ClockBack => Self::ClockForward,
+            other => other,
+        };
+        subject(self) == subject(other)
+    }
+}
+
+fn fault(random: &Entropy, kind: Kind) -> Fault {
+    let any = Target::Host(index(random, HOSTS));
+    let likely = match kind {
+        Kind::Kill(Program::Proxy) | Kind::Freeze(Program::Proxy) => Target::VirtualIp,
+        Kind::Kill(Program::Agent | Program::Engine)
+        | Kind::Freeze(Program::Agent | Program::Engine)
+        | Kind::FullDisk(Disk::Engine)
+        | Kind::KillContainer
+        | Kind::FreezeContainer => Target::Database,
+        _ => Target::Leader,
+    };
+    let target = pick(random, &[likely, likely, Target::Leader, Target::VirtualIp, Target::Database, any]);
+    Fault { kind, target, delay: Duration::from_millis(random.below(5_000)), choice: index(random, 1_000) }
+}
+
+fn draw<T: Copy>(random: &Entropy, deck: &mut Vec<T>, all: &[T]) -> T {
+    if deck.is_empty() {
+        deck.extend(all);
+    }
+    deck.swap_remove(index(random, deck.len()))
+}
+
+fn pick<T: Copy>(random: &Entropy, all: &[T]) -> T {
+    all[index(random, all.len())]
+}
+
+fn index(random: &Entropy, len: usize) -> usize {
+    random.below(len as u64) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_seed_determines_the_schedule() {
+        let schedule = |seed| rounds(seed).take(50).collect::<Vec<_>>();
+        assert_eq!(schedule(7), schedule(7));
+        assert_ne!(schedule(7), schedule(8));
+    }
+
+    #[test]
+    fn every_fault_and_change_occurs_early_and_faults_overlap_in_order() {
+        for seed in 0..50 {
+            let early: Vec<Round> = rounds(seed).take(KINDS.len()).collect();
+            let kinds = early.iter().flat_map(|round| &round.faults).map(|fault| fault.kind);
+            assert_eq!(kinds.collect::<BTreeSet<_>>().len(), KINDS.len(), "seed {seed}");
+            assert!(CHANGES.iter().all(|change| early.iter().any(|round| round.change == Some(*change))));
+            assert!(early.iter().any(|round| round.faults.len() == 2));
+            assert!(early.iter().all(|round| round.faults.is_sorted_by_key(|fault| fault.kind)));
+        }
+    }
+
+    #[test]
+    fn faults_collide_only_on_one_subject() {
+        assert!(Kind::Kill(Program::Agent).collides_with(Kind::Freeze(Program::Agent)));
+        assert!(Kind::ClockForward.collides_with(Kind::ClockBack));
+        assert!(!Kind::Kill(Program::Agent).collides_with(Kind::Freeze(Program::Proxy)));
+    }
+}

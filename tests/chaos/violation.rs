@@ -1,0 +1,58 @@
+//! The checks by name, and the error that says that one failed. Any other error is a failure of the run itself.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Result;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Check {
+    Writes,
+    Rows,
+    Linearizability,
+    Volume,
+    Address,
+    Leaks,
+    Recovery,
+    Crash,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Violation {
+    pub(crate) check: Check,
+    pub(crate) details: String,
+}
+
+/// The first violation that a background check found.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Alarm(Arc<OnceLock<Violation>>);
+
+// === impl Check ===
+
+impl Check {
+    pub(crate) fn violated(self, details: impl fmt::Display) -> Violation {
+        Violation { check: self, details: format!("{details:#}") }
+    }
+}
+
+// === impl Violation ===
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "violation of {:?}: {}", self.check, self.details)
+    }
+}
+
+impl std::error::Error for Violation {}
+
+// === impl Alarm ===
+
+impl Alarm {
+    pub(crate) fn raise(&self, violation: Violation) {
+        self.0.get_or_init(|| violation);
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        self.0.get().map_or(Ok(()), |violation| Err(violation.clone().into()))
+    }
+}
