@@ -23,7 +23,7 @@ pub(crate) async fn register_job(api: &Api) -> Result<()> {
     let container = ecs::ContainerDefinition {
         name: text(JOB),
         image: text("berth-shop:1"),
-        command: ["python3", "-c", "import time; time.sleep(4)"].map(str::to_owned).into(),
+        command: ["sh", "-c", "sleep 5"].map(str::to_owned).into(),
         mount_points: vec![ecs::MountPoint {
             source_volume: text(JOB),
             container_path: text("/job"),

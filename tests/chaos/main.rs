@@ -48,48 +48,17 @@ async fn main() -> ExitCode {
 async fn start() -> Result<ExitCode> {
     let (options, plants) = parse(std::env::args().skip(1))?;
     ensure!(require_hosts() && require_software(&IMAGES), "root, Docker and the images are required");
-    match plants[..] {
-        [] => Ok(ExitCode::from(u8::from(attempt(options, None).await?.is_some()))),
-        [plant] => {
-            ensure!(is_caught(options, plant).await?, "the planted bug did not fail its check");
-            Ok(ExitCode::FAILURE)
-        }
-        _ => {
-            let mut missed = Vec::new();
-            for plant in &plants {
-                if !is_caught(options, *plant).await? {
-                    missed.push(plant.name);
-                }
-            }
-            ensure!(missed.is_empty(), "planted bugs that did not fail their check: {missed:?}");
-            say(&format!("all {} planted bugs failed their check", plants.len()));
-            Ok(ExitCode::SUCCESS)
-        }
-    }
-}
-
-/// One run in a new cluster. Its logs are retained unless it passes.
-async fn attempt(options: Options, plant: Option<Plant>) -> Result<Option<Violation>> {
-    let name = plant.map_or_else(|| options.seed.to_string(), |plant| plant.name.to_owned());
-    let logs = std::env::temp_dir().join(format!("berth-chaos/{name}-{}", std::process::id()));
+    let logs = std::env::temp_dir().join(format!("berth-chaos/{}-{}", options.seed, std::process::id()));
     say(&format!("seed {}, logs in {}", options.seed, logs.display()));
-    let Err(error) = Box::pin(run::run(options, plant, &logs)).await else {
+    let Err(error) = Box::pin(run::run(options, &plants, &logs)).await else {
         if std::env::var_os("BERTH_KEEP").is_none() {
             std::fs::remove_dir_all(&logs).with_context(|| format!("remove {}", logs.display()))?;
         }
-        return Ok(None);
+        return Ok(ExitCode::SUCCESS);
     };
     say(&format!("FAILED with seed {}; logs are in {}", options.seed, logs.display()));
-    let violation = error.downcast::<Violation>()?;
-    say(&violation.to_string());
-    Ok(Some(violation))
-}
-
-async fn is_caught(options: Options, plant: Plant) -> Result<bool> {
-    let is_caught = attempt(options, Some(plant)).await?.is_some_and(|found| plant.explains(&found));
-    let verdict = if is_caught { "caught" } else { "NOT caught" };
-    say(&format!("planted bug {}: {verdict} by the check {:?}", plant.name, plant.check));
-    Ok(is_caught)
+    say(&error.downcast::<Violation>()?.to_string());
+    Ok(ExitCode::FAILURE)
 }
 
 fn parse(mut arguments: impl Iterator<Item = String>) -> Result<(Options, Vec<Plant>)> {

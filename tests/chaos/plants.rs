@@ -31,7 +31,7 @@ pub(crate) const PLANTS: [Plant; 9] = [
         name: "two-virtual-ips",
         bug: Bug::TwoVirtualIps,
         check: Check::Address,
-        evidence: &["on host-"],
+        evidence: &[".200 has been on host-"],
     },
     Plant {
         name: "two-task-addresses",
@@ -40,8 +40,8 @@ pub(crate) const PLANTS: [Plant; 9] = [
         evidence: &["the task"],
     },
     Plant { name: "leaks", bug: Bug::Leaks, check: Check::Leaks, evidence: &LEAKS },
-    Plant { name: "no-recovery", bug: Bug::NoRecovery, check: Check::Recovery, evidence: &["shop-queue"] },
     Plant { name: "crash", bug: Bug::Crash, check: Check::Crash, evidence: &["proxy"] },
+    Plant { name: "no-recovery", bug: Bug::NoRecovery, check: Check::Recovery, evidence: &["shop-queue"] },
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +52,16 @@ pub(crate) struct Plant {
     pub(crate) check: Check,
     /// What its message must contain.
     evidence: &'static [&'static str],
+}
+
+/// What takes a planted bug out again.
+#[derive(Default)]
+pub(crate) struct Undo {
+    /// Each with its host.
+    scripts: Vec<(usize, String)>,
+    parameter: Option<u64>,
+    task: Option<String>,
+    replays: JoinSet<()>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,51 +84,100 @@ impl Plant {
         violation.check == self.check && self.evidence.iter().all(|text| violation.details.contains(text))
     }
 
-    pub(crate) async fn cause(
-        self,
-        cluster: &Cluster,
-        clients: &Clients,
-        roles: Roles,
-        tasks: &mut JoinSet<()>,
-    ) -> Result<()> {
-        let docker = |host: usize, arguments: &[&str]| cluster.hosts.engine(host).docker(arguments).map(drop);
+    pub(crate) async fn cause(self, cluster: &Cluster, clients: &Clients, roles: Roles) -> Result<Undo> {
+        let mut undo = Undo::default();
+        let mut script = |host: usize, cause: &str, repair: &str| {
+            undo.scripts.push((host, repair.to_owned()));
+            with_docker(cluster, host, cause)
+        };
         match self.bug {
             Bug::LostWrite => {
-                let name = clients.records().durable.first().copied().map(durable_name);
+                undo.parameter = clients.records().durable.first().copied();
+                let name = undo.parameter.map(durable_name);
                 clients.controllers[0].clone().delete_parameter(DeleteParameterRequest { name }).await?;
             }
             Bug::LostRow => {
                 let id = clients.records().orders.first().copied().context("no order was acknowledged")?;
-                let (database, statement) =
-                    (named(cluster, "db")?, format!("DELETE FROM orders WHERE id = {id}"));
-                docker(
-                    database.host,
-                    &["exec", &database.id, "psql", "--username", "shop", "--command", &statement],
-                )?;
+                let database = named(cluster, "db")?;
+                let psql = format!("docker exec {} psql --username shop --command", database.id);
+                let delete = format!("{psql} 'DELETE FROM orders WHERE id = {id}'");
+                script(database.host, &delete, &format!("{psql} 'INSERT INTO orders VALUES ({id})'"))?;
             }
-            Bug::ReplayedWrite => drop(tasks.spawn(replay(clients.clone()))),
+            Bug::ReplayedWrite => drop(undo.replays.spawn(replay(clients.clone()))),
             Bug::TwoWriters => {
-                let (mount, script) =
-                    (format!("--volume={VOLUME}:/data"), "while :; do date >>/data/rogue; sleep 1; done");
-                let run =
-                    ["run", "--detach", "--network=none", &mount, "--entrypoint=sh", POSTGRES, "-c", script];
-                docker((roles.database + 1) % HOSTS, &run)?;
+                // As if a replacement had started on another host while the database still runs.
+                let run = format!(
+                    "docker run --detach --name rogue --network none --volume {VOLUME}:/data --entrypoint sh {POSTGRES} \
+                     -c 'while :; do date >>/data/rogue; sleep 1; done'"
+                );
+                let remove = format!("docker rm --force --volumes rogue; docker volume rm {VOLUME}");
+                script((roles.database + 1) % HOSTS, &run, &remove)?;
             }
             Bug::TwoVirtualIps => {
-                let script = format!("ip address add {}/32 dev eth0", cluster.virtual_ip());
-                cluster.on_host((roles.virtual_ip + 1) % HOSTS, &script)?;
+                let change = |verb| format!("ip address {verb} {}/32 dev lo", cluster.virtual_ip());
+                script((roles.virtual_ip + 1) % HOSTS, &change("add"), &change("delete"))?;
             }
-            Bug::TwoTaskAddresses => copy_task_address(cluster)?,
-            Bug::Leaks => leak(cluster).await?,
+            Bug::TwoTaskAddresses => {
+                let queue = named(cluster, "queue")?;
+                let (_, addresses) = queue.network().context("the queue has no network")?;
+                let address = addresses
+                    .into_iter()
+                    .find(|it| is_task_address(*it))
+                    .context("the queue has no address")?;
+                let other = cluster
+                    .kernel
+                    .containers()
+                    .into_iter()
+                    .find(|it| it.host != queue.host)
+                    .context("no other task")?;
+                let enter = format!(
+                    "nsenter --net --target $(docker inspect --format '{{{{.State.Pid}}}}' {})",
+                    other.id
+                );
+                let change = |verb| format!("{enter} ip address {verb} {address}/32 dev lo");
+                script(other.host, &change("add"), &change("delete"))?;
+            }
+            Bug::Leaks => {
+                script(0, "ip address add 192.0.2.1/32 dev lo", "ip address delete 192.0.2.1/32 dev lo")?;
+                undo.task = Some(run_endless_task(cluster).await?);
+            }
             Bug::NoRecovery => {
                 // Every replacement gets an image without Redis, and never becomes healthy.
-                (0..HOSTS).try_for_each(|host| docker(host, &["tag", "berth-app:1", REDIS]))?;
+                let replace = format!("docker tag {REDIS} original; docker tag berth-app:1 {REDIS}");
+                (0..HOSTS)
+                    .try_for_each(|host| script(host, &replace, &format!("docker tag original {REDIS}")))?;
                 named(cluster, "queue")?.pids().into_iter().for_each(|pid| signal(pid, "KILL"));
             }
             Bug::Crash => signal(cluster.pid(0, Program::Proxy).context("the proxy is not running")?, "KILL"),
         }
+        Ok(undo)
+    }
+}
+
+// === impl Undo ===
+
+impl Undo {
+    pub(crate) async fn apply(mut self, cluster: &Cluster, clients: &Clients) -> Result<()> {
+        self.replays.shutdown().await;
+        self.scripts.iter().try_for_each(|(host, script)| with_docker(cluster, *host, script))?;
+        if let Some(value) = self.parameter {
+            clients.controllers[0]
+                .clone()
+                .put_parameter(put_request(durable_name(value), value, false))
+                .await?;
+        }
+        if self.task.is_some() {
+            let request = ecs::StopTaskRequest { task: self.task, ..Default::default() };
+            cluster.apis[0].tasks.clone().stop_task(request).await?;
+        }
         Ok(())
     }
+}
+
+fn with_docker(cluster: &Cluster, host: usize, script: &str) -> Result<()> {
+    cluster
+        .on_host(host, &format!("export DOCKER_HOST={}; {script}", cluster.hosts.engine(host).address()))
+        .map(drop)
 }
 
 fn named(cluster: &Cluster, name: &str) -> Result<Container> {
@@ -140,30 +199,12 @@ async fn replay(clients: Clients) {
     }
 }
 
-/// Gives a task of another host the address of the database.
-fn copy_task_address(cluster: &Cluster) -> Result<()> {
-    let database = named(cluster, "db")?;
-    let (_, addresses) = database.network().context("the database has no network")?;
-    let address =
-        addresses.into_iter().find(|it| is_task_address(*it)).context("the database has no address")?;
-    let other = cluster
-        .kernel
-        .containers()
-        .into_iter()
-        .find(|it| it.host != database.host)
-        .context("no other task")?;
-    let pid = other.pids().first().copied().context("the task has exited")?;
-    berth_tests::harness::command::run(&format!(
-        "nsenter --target {pid} --net ip address add {address}/32 dev lo"
-    ))
-    .map(drop)
-}
-
-/// A task that never ends holds a container, a volume, a link, a route, rules, a cgroup and a reservation.
-async fn leak(cluster: &Cluster) -> Result<()> {
-    let command = ["sleep", "3600"].map(str::to_owned).into();
+/// It holds a container, a volume, a link, a route, rules, a cgroup and a reservation. Returns its ARN.
+async fn run_endless_task(cluster: &Cluster) -> Result<String> {
+    let command = ["sh", "-c", "trap exit TERM; sleep 3600 & wait"].map(str::to_owned).into();
     let container = ecs::ContainerOverride { name: Some("job".to_owned()), command, ..Default::default() };
     let overrides = Some(ecs::TaskOverride { container_overrides: vec![container], ..Default::default() });
-    cluster.apis[0].tasks.clone().run_task(ecs::RunTaskRequest { overrides, ..job_request(1) }).await?;
-    cluster.on_host(0, "ip address add 192.0.2.1/32 dev eth0").map(drop)
+    let started =
+        cluster.apis[0].tasks.clone().run_task(ecs::RunTaskRequest { overrides, ..job_request(1) }).await?;
+    started.into_inner().tasks.pop().and_then(|task| task.task_arn).context("the task was not placed")
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use berth_tests::harness::wait::try_until;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -19,12 +20,12 @@ use crate::plants::Plant;
 use crate::progress::say;
 use crate::report::{self, Summary};
 use crate::schedule::{self, HOSTS, Round, Target};
-use crate::violation::Check;
+use crate::violation::{Check, Violation};
 
 /// For each thing that must happen after the faults are healed. It covers the backoff of a service that crashed repeatedly.
 const DEADLINE: Duration = Duration::from_secs(420);
 /// For the check that a planted bug makes wait in vain.
-const PLANTED_DEADLINE: Duration = Duration::from_secs(45);
+const PLANTED_DEADLINE: Duration = Duration::from_secs(60);
 /// Beyond the length of the run, after which the program is taken to hang.
 const OVERTIME: Duration = Duration::from_secs(3_600);
 
@@ -44,9 +45,9 @@ struct Run<'a> {
     summary: Summary,
 }
 
-pub(crate) async fn run(options: Options, plant: Option<Plant>, logs: &Path) -> Result<()> {
+pub(crate) async fn run(options: Options, plants: &[Plant], logs: &Path) -> Result<()> {
     let mut cluster = Cluster::prepare(logs, options.length + options.hold + OVERTIME).await?;
-    let result = Box::pin(play(&mut cluster, options, plant)).await;
+    let result = Box::pin(play(&mut cluster, options, plants)).await;
     if let Err(error) = &result {
         report::save_state(&cluster);
         if !options.hold.is_zero() {
@@ -57,7 +58,7 @@ pub(crate) async fn run(options: Options, plant: Option<Plant>, logs: &Path) -> 
     result
 }
 
-async fn play(cluster: &mut Cluster, options: Options, plant: Option<Plant>) -> Result<()> {
+async fn play(cluster: &mut Cluster, options: Options, plants: &[Plant]) -> Result<()> {
     let watcher = Watcher::start(cluster);
     cluster.deploy().await.context("deploy the shop")?;
     changes::register_job(&cluster.apis[0]).await?;
@@ -66,11 +67,8 @@ async fn play(cluster: &mut Cluster, options: Options, plant: Option<Plant>) -> 
     let mut run = Run { cluster, clients, planted: None, summary: Summary::default() };
     let mut roles = run.verify(0).await?;
     say("the shop is running, and all checks pass");
-    if let Some(plant) = plant {
-        plant.cause(run.cluster, &run.clients, roles, &mut tasks).await.context("plant the bug")?;
-        run.planted = Some(plant.check);
-        run.round(&Round { number: 1, change: None, faults: Vec::new(), hold: 2 * GRACE }, roles).await?;
-        return Ok(());
+    if !plants.is_empty() {
+        return Box::pin(run.prove(plants, roles)).await;
     }
     let start = Instant::now();
     let rounds = schedule::rounds(options.seed).skip_while(|round| round.number < options.first_round);
@@ -98,6 +96,43 @@ async fn play(cluster: &mut Cluster, options: Options, plant: Option<Plant>) -> 
 // === impl Run ===
 
 impl Run<'_> {
+    /// A single bug ends the run with its violation. Of several, each is undone, and all checks must pass before the next.
+    async fn prove(&mut self, plants: &[Plant], mut roles: Roles) -> Result<()> {
+        for plant in plants {
+            say(&format!("planting {}", plant.name));
+            let undo = plant.cause(self.cluster, &self.clients, roles).await.context("plant the bug")?;
+            self.planted = Some(plant.check);
+            let round = Round { number: 0, change: None, faults: Vec::new(), hold: 2 * GRACE };
+            let error = self.round(&round, roles).await.err().context("no check caught the planted bug")?;
+            self.planted = None;
+            let violation: Violation = error.downcast()?;
+            ensure!(
+                plant.explains(&violation),
+                "{} must fail {:?}, and caused a {violation}",
+                plant.name,
+                plant.check
+            );
+            if plants.len() == 1 {
+                return Err(violation.into());
+            }
+            say(&format!("  caught: {violation}"));
+            undo.apply(self.cluster, &self.clients).await.context("undo the bug")?;
+            // The background checks may report the bug once more, until they are through the time in which it was active.
+            let key = self.clients.current_key() + 1;
+            try_until(DEADLINE, async || {
+                self.clients.has_checked(key).then_some(()).context("a history is incomplete")
+            })
+            .await?;
+            self.cluster.alarm.check().or_else(|error| {
+                let is_same = error.downcast_ref().is_some_and(|again| plant.explains(again));
+                if is_same { Ok(()) } else { Err(error) }
+            })?;
+            roles = self.verify(0).await?;
+        }
+        say(&format!("each of the {} planted bugs failed its check, and no other", plants.len()));
+        Ok(())
+    }
+
     async fn round(&mut self, round: &Round, roles: Roles) -> Result<Roles> {
         let mut request = JoinSet::new();
         if let Some(change) = round.change {
@@ -166,7 +201,7 @@ impl Run<'_> {
             let now = clients.records().counts.clone();
             Box::pin(recovery::check(cluster, &before, &now)).await
         };
-        cluster.require(Check::Recovery, deadline(Check::Recovery), &has_recovered).await?;
+        let roles = cluster.require(Check::Recovery, deadline(Check::Recovery), has_recovered).await?;
         durability::check_writes(cluster, clients, round, DEADLINE).await?;
         durability::check_rows(cluster, clients, DEADLINE).await?;
         cluster
@@ -175,7 +210,6 @@ impl Run<'_> {
         if let Some(panic) = cluster.panics().first() {
             return Err(Check::Crash.violated(panic).into());
         }
-        // Tasks may have been rebalanced meanwhile.
-        cluster.require(Check::Recovery, DEADLINE, &has_recovered).await
+        Ok(roles)
     }
 }

@@ -1,9 +1,10 @@
 //! The checks by name, and the error that says that one failed. Any other error is a failure of the run itself.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
@@ -25,7 +26,7 @@ pub(crate) struct Violation {
 
 /// The first violation that a background check found.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Alarm(Arc<OnceLock<Violation>>);
+pub(crate) struct Alarm(Arc<Mutex<Option<Violation>>>);
 
 // === impl Check ===
 
@@ -49,10 +50,11 @@ impl std::error::Error for Violation {}
 
 impl Alarm {
     pub(crate) fn raise(&self, violation: Violation) {
-        self.0.get_or_init(|| violation);
+        self.0.lock().get_or_insert(violation);
     }
 
+    /// Returns the violation once.
     pub(crate) fn check(&self) -> Result<()> {
-        self.0.get().map_or(Ok(()), |violation| Err(violation.clone().into()))
+        self.0.lock().take().map_or(Ok(()), |violation| Err(violation.into()))
     }
 }
