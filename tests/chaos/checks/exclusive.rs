@@ -97,6 +97,10 @@ fn writers(kernel: &Kernel) -> Vec<String> {
     // Containers are read one after the other. Those that are writers in both passes were writers at the same time.
     containers.retain(|container| container.can_write(VOLUME));
     containers.retain(|container| container.can_write(VOLUME));
+    // The target of a move writes a copy that is not the volume yet. It only must be alone on its host.
+    let hosts: Vec<usize> = containers.iter().map(|container| container.host).collect();
+    let is_alone = |host: usize| hosts.iter().filter(|other| **other == host).count() == 1;
+    containers.retain(|container| !is_alone(container.host) || container.label("berth.toolbox").is_none());
     containers
         .iter()
         .map(|container| format!("{:.12} on {}", container.id, host_name(container.host)))
