@@ -2,21 +2,34 @@
 
 use std::time::Duration;
 
+use berth_model::core::time::Timestamp;
+use berth_process::clock::Clock;
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::engine::Engine;
 use berth_tests::harness::fleet::{Fleet, ServiceSpec};
 use berth_tests::harness::wait::{just_until, until};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{rate, report};
 
 const CONTAINERS: usize = 60;
 /// As many at a time as the loop profits from.
 const AT_ONCE: usize = 6;
-/// Containers that are started one by one.
+/// Containers that are started one by one, unless `BUDGET` ends first.
 const ROUNDS: usize = 100;
+const BUDGET: Duration = Duration::from_secs(30);
 const LABEL: &str = "berth.bench=1";
+
+/// The parts of a task's launch, in the order of [`Launch::parts_ms`].
+const PARTS: [&str; 4] =
+    ["until the agent begins", "finding the image", "creating and starting", "until the client sees it"];
+
+/// How long a task took to run.
+struct Launch {
+    total: Duration,
+    parts_ms: [i64; 4],
+}
 
 pub(crate) async fn measure() {
     report(&format!("{CONTAINERS} containers: bare loop"), &rate(CONTAINERS, bare().await));
@@ -24,43 +37,61 @@ pub(crate) async fn measure() {
     one_by_one().await;
 }
 
-/// From the call to a container that runs, its image being on the host: a `docker run`, and a RunTask that is asked about
-/// until it says RUNNING. They take turns, so that both meet the same machine.
-async fn one_by_one() {
+/// From the call to a running container whose image is on the host: `docker run`, and a RunTask that is polled until it
+/// is RUNNING. They take turns, so that both see the same load.
+pub(crate) async fn one_by_one() {
     let fleet = Fleet::builder().agents(1).start().await;
     fleet.register("one", "1", &[]).await.expect("register a task definition");
     let (mut bare, mut tasks) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    let end = Instant::now() + BUDGET;
+    while tasks.len() < ROUNDS && Instant::now() < end {
         let began = Instant::now();
         tokio::task::spawn_blocking(run_bare).await.expect("it does not panic");
         bare.push(began.elapsed());
         Engine::local().remove_labelled(LABEL);
         let request = ecs::RunTaskRequest { task_definition: Some("one".to_owned()), ..Default::default() };
-        tasks.push(run_task(&fleet, request).await);
+        tasks.push(launch(&fleet, request).await);
     }
-    for (what, mut took) in [("docker run", bare), ("RunTask to RUNNING", tasks)] {
+    let rounds = tasks.len();
+    let totals = tasks.iter().map(|task| task.total).collect();
+    for (what, mut took) in [("docker run", bare), ("RunTask to RUNNING", totals)] {
         took.sort_unstable();
-        for (name, at) in [("p50", ROUNDS / 2), ("p99", ROUNDS * 99 / 100)] {
-            report(&format!("one container: {what}, {name}"), &format!("{} ms", took[at].as_millis()));
+        for (name, at) in [("p50", rounds / 2), ("worst", rounds - 1)] {
+            let what = format!("one container: {what}, {name} of {rounds}");
+            report(&what, &format!("{} ms", took[at].as_millis()));
         }
+    }
+    for (index, part) in PARTS.iter().enumerate() {
+        let mut took: Vec<i64> = tasks.iter().map(|task| task.parts_ms[index]).collect();
+        took.sort_unstable();
+        report(&format!("  RunTask: {part}, p50"), &format!("{} ms", took[rounds / 2]));
     }
 }
 
 /// How long one task takes to run. It is stopped then.
 pub(super) async fn run_task(fleet: &Fleet, request: ecs::RunTaskRequest) -> Duration {
+    launch(fleet, request).await.total
+}
+
+async fn launch(fleet: &Fleet, request: ecs::RunTaskRequest) -> Launch {
     let mut api = fleet.api();
-    let began = Instant::now();
+    let (began, began_ms) = (Instant::now(), Clock::system().unix_ms());
     let started = api.tasks.run_task(request).await.expect("there is room").into_inner();
     let task = started.tasks[0].task_arn().to_owned();
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
-    loop {
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let running = loop {
         ticks.tick().await;
-        let found = api.describe_tasks(vec![task.clone()]).await.expect("it is there");
-        if found[0].last_status() == "RUNNING" {
-            break;
+        let found = api.task(&task).await.expect("it is there");
+        if found.last_status() == "RUNNING" {
+            break found;
         }
-    }
-    let took = began.elapsed();
+    };
+    let (total, seen_ms) = (began.elapsed(), Clock::system().unix_ms());
+    let [begun_ms, pulled_ms, started_ms] =
+        [running.pull_started_at, running.pull_stopped_at, running.started_at]
+            .map(|at| Timestamp::from_message(&at.expect("a running task has these times")).unix_ms());
+    let parts_ms = [begun_ms - began_ms, pulled_ms - begun_ms, started_ms - pulled_ms, seen_ms - started_ms];
     let stop = ecs::StopTaskRequest { task: Some(task), ..Default::default() };
     api.tasks.stop_task(stop).await.expect("it is there");
     until("it has stopped", Duration::from_secs(60), async || {
@@ -69,7 +100,7 @@ pub(super) async fn run_task(fleet: &Fleet, request: ecs::RunTaskRequest) -> Dur
         Ok(())
     })
     .await;
-    took
+    Launch { total, parts_ms }
 }
 
 fn run_bare() -> String {

@@ -16,12 +16,12 @@ mod logs;
 mod metrics;
 mod names;
 mod network;
+mod peers;
 mod placement;
 mod proxy;
 mod registry;
 mod scale;
 mod stacks;
-mod update;
 mod writes;
 
 use std::time::Duration;
@@ -77,12 +77,16 @@ async fn main() {
     }
     if is_wanted("launch") && require_docker() {
         launch::measure().await;
+    } else if is_wanted("run-task") && require_docker() {
+        launch::one_by_one().await;
     }
     if is_wanted("isolation") && require_hosts() {
         isolation::measure().await;
     }
-    if is_wanted("update") && require_hosts() {
-        update::measure().await;
+    if is_wanted("peers") && require_hosts() {
+        Box::pin(peers::measure(&wanted)).await;
+    } else if is_wanted("update") && require_hosts() {
+        Box::pin(peers::measure(&["--measure=update".to_owned()])).await;
     }
     if is_wanted("network") && require_hosts() {
         network::measure().await;

@@ -314,7 +314,8 @@ impl Host {
         command.arg("--data-root").arg(self.dir.join("engine"));
         command.arg("--exec-root").arg(self.run()).arg("--pidfile").arg(self.pid_file());
         // It starts its own program anew for every container, which takes half as long again when garbage is collected.
-        command.env("GOGC", "400");
+        // Benchmarks keep the default, because this also multiplies its memory.
+        command.envs((!super::timing::uses_defaults()).then_some(("GOGC", "400")));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         super::command::output(&mut command).map(drop)
     }

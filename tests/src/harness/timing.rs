@@ -16,9 +16,13 @@ pub fn use_defaults() {
     USES_DEFAULTS.store(true, Ordering::Relaxed);
 }
 
+pub(super) fn uses_defaults() -> bool {
+    USES_DEFAULTS.load(Ordering::Relaxed)
+}
+
 /// Adds what precedes a controller on its command line. Without root, `nice` runs it at the normal priority.
 pub(super) fn prepare_controller(command: &mut Command) {
-    if !USES_DEFAULTS.load(Ordering::Relaxed) {
+    if !uses_defaults() {
         command.args(["nice", "-n", "-5"]).envs([ELECTION_TIMEOUT]);
     }
 }

@@ -1,0 +1,96 @@
+//! Berth beside Nomad and Docker Swarm: launch, rolling update, host loss, leader loss and memory.
+//!
+//! Each system in turn gets three new hosts, and each host runs a member of the control plane and a worker. All keep their
+//! default timeouts and run the same image on Docker's bridge network, with one dynamic host port and 32 MiB. One piece of
+//! code measures them all.
+//!
+//! | | Rolling update | An old container stops |
+//! |---|---|---|
+//! | Berth | 100 and 200 percent, healthy after 5 s | when a new one is healthy |
+//! | Nomad | one canary for each task, `auto_promote`, `min_healthy_time` 5 s | when all new ones are healthy |
+//! | Swarm | `start-first`, no limit on parallelism, `monitor` 5 s | when its successor runs |
+//!
+//! ```text
+//! berth-bench peers [--system=berth,nomad,swarm] [--measure=memory,launch,update,host-loss,leader-loss]
+//!                   [--containers=30] [--rounds=N]
+//! ```
+
+use std::time::Duration;
+
+use anyhow::Result;
+use berth_tests::harness::wait::throughout;
+
+use super::report;
+
+mod berth;
+mod http;
+mod memory;
+mod nomad;
+mod observer;
+mod options;
+mod scenario;
+mod site;
+mod swarm;
+
+use options::Options;
+use site::Site;
+
+/// The seconds between SIGTERM and SIGKILL.
+const STOP_TIMEOUT_S: i32 = 10;
+const MEMORY_MIB: i32 = 32;
+const CONTAINER_PORT: i32 = 8080;
+
+/// A service of the test application.
+#[derive(Clone, Copy)]
+struct Service<'a> {
+    name: &'a str,
+    count: usize,
+    image: &'a str,
+}
+
+/// An orchestrator on the hosts of a [`Site`]. `host` is the one whose API gets the request.
+trait System: Sized {
+    const NAME: &'static str;
+
+    /// Starts it on all hosts. It may not have a leader yet.
+    async fn start(site: &Site) -> Result<Self>;
+
+    /// The leader's host. Fails unless every host is a voter and a worker that takes tasks.
+    async fn leader(&self) -> Result<usize>;
+
+    async fn create(&self, host: usize, service: Service<'_>) -> Result<()>;
+
+    /// Starts all new containers at once, before old ones stop. They count as healthy after five seconds.
+    async fn update(&self, host: usize, service: Service<'_>) -> Result<()>;
+
+    /// Fails until the service's newest deployment has succeeded.
+    async fn deployed(&self, host: usize, name: &str) -> Result<()>;
+
+    async fn delete(&self, host: usize, name: &str) -> Result<()>;
+
+    /// Stores a small object under a new name, through Raft.
+    async fn write(&self, host: usize, name: &str) -> Result<()>;
+}
+
+pub(crate) async fn measure(arguments: &[String]) {
+    let options = Options::parse(arguments).unwrap_or_else(|error| panic!("peers: {error:#}"));
+    measure_one::<berth::Berth>(&options).await;
+    measure_one::<nomad::Nomad>(&options).await;
+    measure_one::<swarm::Swarm>(&options).await;
+}
+
+async fn measure_one<S: System>(options: &Options) {
+    if !options.has_system(S::NAME) {
+        return;
+    }
+    let site = Site::start().await.expect("start three hosts");
+    let baseline = memory::Usage::of(&site).await.expect("read the memory of the engines");
+    match Box::pin(S::start(&site)).await {
+        Ok(system) => Box::pin(scenario::run(&site, &system, options, baseline)).await,
+        Err(error) => report(&format!("{} is skipped: {error:#}", S::NAME), "-"),
+    }
+}
+
+async fn pause(duration: Duration) {
+    throughout("time passes", duration, async || Ok(())).await;
+}

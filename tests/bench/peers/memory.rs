@@ -1,0 +1,79 @@
+//! The memory of all processes on the hosts, whoever started them.
+//!
+//! Swarm runs inside dockerd, and Nomad starts two processes for each task. So every system is charged the same way: with
+//! what the hosts use beyond their idle engines. Containers, their shims and their port proxies are left out, because
+//! they are the same for all. Only anonymous memory counts: the pages of programs are shared between these hosts.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use berth_tests::harness::daemon::Place;
+
+use super::pause;
+use super::site::{HOSTS, Site};
+
+/// Docker's processes for each container, and the harness's own, as the kernel shortens their names.
+const EXCLUDED: [&str; 4] = ["containerd-shim", "docker-proxy", "sh", "sleep"];
+const ENGINE: [&str; 2] = ["dockerd", "containerd"];
+/// Longer than the commands take that Docker runs to set up a network or a container.
+const MIN_LIFETIME: Duration = Duration::from_secs(2);
+
+/// Sums over all hosts.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    engine_kib: i64,
+    other_kib: i64,
+    other_count: usize,
+}
+
+// === impl Usage ===
+
+impl Usage {
+    /// Counts the processes that last for `MIN_LIFETIME`.
+    pub(super) async fn of(site: &Site) -> Result<Self> {
+        let dirs = proc_dirs(site)?;
+        pause(MIN_LIFETIME).await;
+        let mut usage = Self::default();
+        for dir in dirs {
+            match read(&dir) {
+                Some((name, kib)) if ENGINE.contains(&name.as_str()) => usage.engine_kib += kib,
+                Some((name, kib)) if !EXCLUDED.contains(&name.as_str()) => {
+                    usage.other_kib += kib;
+                    usage.other_count += 1;
+                }
+                _ => {}
+            }
+        }
+        Ok(usage)
+    }
+
+    /// What was added since `baseline`, in MiB, and its parts in words.
+    pub(super) fn above(self, baseline: Self) -> (i64, String) {
+        let (own, engine) = (self.other_kib - baseline.other_kib, self.engine_kib - baseline.engine_kib);
+        let parts =
+            format!("{} in {} processes, {} in Docker", own / 1_024, self.other_count, engine / 1_024);
+        ((own + engine) / 1_024, parts)
+    }
+}
+
+/// The directory in /proc of each process on the hosts. A container has a PID namespace of its own.
+fn proc_dirs(site: &Site) -> Result<Vec<PathBuf>> {
+    let namespaces = (0..HOSTS).map(|host| namespace_of(site, host)).collect::<Result<Vec<_>>>()?;
+    let is_on_host =
+        |dir: &PathBuf| std::fs::read_link(dir.join("ns/pid")).is_ok_and(|own| namespaces.contains(&own));
+    Ok(std::fs::read_dir("/proc")?.flatten().map(|entry| entry.path()).filter(is_on_host).collect())
+}
+
+fn namespace_of(site: &Site, host: usize) -> Result<PathBuf> {
+    let Place::Host { init } = site.hosts.place(host)? else { bail!("host {host} has no init process") };
+    std::fs::read_link(format!("/proc/{init}/ns/pid")).context("read a host's PID namespace")
+}
+
+/// A process's name and its share of anonymous memory in KiB, unless it has exited.
+fn read(dir: &Path) -> Option<(String, i64)> {
+    let name = std::fs::read_to_string(dir.join("comm")).ok()?;
+    let totals = std::fs::read_to_string(dir.join("smaps_rollup")).ok()?;
+    let anonymous = totals.lines().find_map(|line| line.strip_prefix("Pss_Anon:"))?;
+    Some((name.trim().to_owned(), anonymous.split_whitespace().next()?.parse().ok()?))
+}

@@ -1,0 +1,46 @@
+//! The three hosts that one system runs on, each with a Docker engine and the test images.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use berth_tests::harness::control_groups;
+use berth_tests::harness::hosts::{Hosts, Kind};
+use berth_tests::harness::slot::Slot;
+
+pub(super) const HOSTS: usize = 3;
+/// After this time the watchdog ends a run that hangs. It leaves room for many `--rounds`.
+const LIMIT: Duration = Duration::from_secs(3_600);
+
+/// Dropping it ends every process on the hosts, and then removes their files.
+pub(super) struct Site {
+    pub(super) hosts: Hosts,
+    slot: Slot,
+}
+
+// === impl Site ===
+
+impl Site {
+    pub(super) async fn start() -> Result<Self> {
+        let slot = Slot::take_for(LIMIT)?;
+        let hosts = Hosts::start(&slot, &[true; HOSTS], Kind::default()).await?;
+        Ok(Self { hosts, slot })
+    }
+
+    /// This port on every host, as `address:port`.
+    pub(super) fn addresses(&self, port: u16) -> Vec<String> {
+        (0..HOSTS).map(|host| format!("{}:{port}", self.hosts.address(host))).collect()
+    }
+
+    /// Creates a directory that is removed with the site.
+    pub(super) fn dir(&self, name: &str) -> Result<PathBuf> {
+        let dir = self.slot.dir().join(name);
+        std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+        Ok(dir)
+    }
+
+    /// The engines' `--cgroup-parent`.
+    pub(super) fn cgroup_parent(&self) -> String {
+        control_groups::above(self.slot.number())
+    }
+}

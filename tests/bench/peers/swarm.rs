@@ -1,0 +1,96 @@
+//! Docker Swarm: each host's engine is a manager that also runs tasks.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use super::http::{Endpoint, items};
+use super::site::{HOSTS, Site};
+use super::{CONTAINER_PORT, MEMORY_MIB, STOP_TIMEOUT_S, Service, System};
+
+const PORT: u16 = 2377;
+
+/// It ends with its hosts.
+pub(super) struct Swarm {
+    addresses: Vec<String>,
+    engines: Vec<Endpoint>,
+}
+
+// === impl Swarm ===
+
+impl Swarm {
+    async fn spec(&self, host: usize, service: Service<'_>) -> Result<Value> {
+        // By its id, because Swarm asks a registry for a name before each start.
+        let image = self.engines[host].get(&format!("/images/{}/json", service.image)).await?;
+        Ok(json!({
+            "Name": service.name,
+            "Mode": { "Replicated": { "Replicas": service.count } },
+            "TaskTemplate": {
+                "ContainerSpec": {
+                    "Image": image["Id"],
+                    "StopGracePeriod": i64::from(STOP_TIMEOUT_S) * 1_000_000_000,
+                },
+                "Resources": { "Limits": { "MemoryBytes": MEMORY_MIB << 20 } },
+            },
+            "EndpointSpec": { "Ports": [{ "PublishMode": "host", "TargetPort": CONTAINER_PORT }] },
+            // Five seconds are the CLI's default.
+            "UpdateConfig": { "Order": "start-first", "Parallelism": 0, "Monitor": 5_000_000_000_i64 },
+        }))
+    }
+}
+
+impl System for Swarm {
+    const NAME: &'static str = "Swarm";
+
+    /// Fails where the kernel lacks what Swarm's networks need.
+    async fn start(site: &Site) -> Result<Self> {
+        let (addresses, first) = (site.addresses(PORT), site.hosts.engine(0));
+        first.docker(&["swarm", "init", "--advertise-addr", &addresses[0]])?;
+        let token = first.docker(&["swarm", "join-token", "--quiet", "manager"])?;
+        for host in 1..HOSTS {
+            site.hosts.engine(host).docker(&["swarm", "join", "--token", token.trim(), &addresses[0]])?;
+        }
+        let connect =
+            |host| Endpoint::unix(Path::new(site.hosts.engine(host).address().trim_start_matches("unix://")));
+        Ok(Self { addresses, engines: (0..HOSTS).map(connect).collect::<Result<_>>()? })
+    }
+
+    async fn leader(&self) -> Result<usize> {
+        let nodes = self.engines[0].get("/nodes").await?;
+        let is_healthy = |node: &&Value| {
+            node["Status"]["State"] == "ready" && node["ManagerStatus"]["Reachability"] == "reachable"
+        };
+        let healthy = items(&nodes).filter(is_healthy).count();
+        ensure!(healthy == HOSTS, "{healthy} nodes are healthy");
+        let leader = items(&nodes).map(|node| &node["ManagerStatus"]).find(|status| status["Leader"] == true);
+        let leader = leader.context("there is no leader")?;
+        self.addresses.iter().position(|address| leader["Addr"] == *address).context("the leader is unknown")
+    }
+
+    async fn create(&self, host: usize, service: Service<'_>) -> Result<()> {
+        self.engines[host].post("/services/create", &self.spec(host, service).await?).await.map(drop)
+    }
+
+    async fn update(&self, host: usize, service: Service<'_>) -> Result<()> {
+        let current = self.engines[host].get(&format!("/services/{}", service.name)).await?;
+        let path = format!("/services/{}/update?version={}", service.name, current["Version"]["Index"]);
+        self.engines[host].post(&path, &self.spec(host, service).await?).await.map(drop)
+    }
+
+    /// A service that was never updated has no status.
+    async fn deployed(&self, host: usize, name: &str) -> Result<()> {
+        let service = self.engines[host].get(&format!("/services/{name}")).await?;
+        let state = &service["UpdateStatus"]["State"];
+        ensure!(state.is_null() || state == "completed", "the update is {state}");
+        Ok(())
+    }
+
+    async fn delete(&self, host: usize, name: &str) -> Result<()> {
+        self.engines[host].delete(&format!("/services/{name}")).await
+    }
+
+    async fn write(&self, host: usize, name: &str) -> Result<()> {
+        self.engines[host].post("/configs/create", &json!({ "Name": name, "Data": "eA==" })).await.map(drop)
+    }
+}
