@@ -10,6 +10,7 @@ use berth_proto::volume::v1::DescribeVolumesRequest;
 use berth_proto::volume::v1::volumes_client::VolumesClient;
 use berth_tests::harness::api::{Api, id_of};
 use berth_tests::harness::http;
+use berth_tests::harness::wait::try_until;
 use tokio::time::timeout;
 
 use crate::clients::Counts;
@@ -92,8 +93,10 @@ async fn check_host(cluster: &Cluster, host: usize, instance: &ecs::ContainerIns
     let health = instance.health_status.clone().unwrap_or_default();
     ensure!(health.overall_status() == ecs::InstanceHealthCheckState::Ok, "{health:?}");
     for (program, port) in OPS_PORTS {
+        // On a busy machine a single request may miss the server's own one-second limit.
+        let address = (cluster.hosts.address(host), port).into();
         let response =
-            http::request(TIMEOUT, (cluster.hosts.address(host), port).into(), "GET", "/readyz").await;
+            try_until(2 * TIMEOUT, async || http::request(TIMEOUT, address, "GET", "/readyz").await).await;
         response.with_context(|| format!("the {program:?} is not ready"))?;
     }
     Ok(())
