@@ -87,6 +87,7 @@ async fn measure_one<S: System>(options: &Options) {
     let baseline = memory::Usage::of(&site).await.expect("read the memory of the engines");
     match Box::pin(S::start(&site)).await {
         Ok(system) => Box::pin(scenario::run(&site, &system, options, baseline)).await,
+        Err(error) if S::NAME == berth::Berth::NAME => panic!("Berth does not start: {error:#}"),
         Err(error) => report(&format!("{} is skipped: {error:#}", S::NAME), "-"),
     }
 }
