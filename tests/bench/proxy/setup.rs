@@ -49,8 +49,8 @@ impl Site {
             ..Default::default()
         };
         let arn = fleet.api().certificates.import_certificate(request).await?.into_inner().certificate_arn;
-        let (small, group) = self.balancer(fleet, TARGETS[0], arn.clone()).await?;
-        let (large, _) = self.balancer(fleet, TARGETS[1], arn).await?;
+        let (small, group) = Box::pin(self.balancer(fleet, TARGETS[0], arn.clone())).await?;
+        let (large, _) = Box::pin(self.balancer(fleet, TARGETS[1], arn)).await?;
         Ok(([small, large], group))
     }
 
@@ -60,8 +60,9 @@ impl Site {
         count: usize,
         certificate_arn: Option<String>,
     ) -> Result<([u16; 2], String)> {
-        let (name, mut api) = (format!("bench-{count}"), fleet.api());
-        let (plain, group) = fleet.make_balancer_for(&name, "ip").await?;
+        let name = format!("bench-{count}");
+        let (plain, group) = Box::pin(fleet.make_balancer_for(&name, "ip")).await?;
+        let mut api = fleet.api();
         let request = elb::DescribeLoadBalancersRequest { names: vec![name], ..Default::default() };
         let found = api.load_balancers.describe_load_balancers(request).await?.into_inner();
         let secure = port::reserve()?;
