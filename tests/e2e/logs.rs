@@ -234,22 +234,24 @@ async fn a_container_that_is_paused_for_its_log_is_stopped_as_any_other() {
     let mut fleet = builder.agent_flag("--log-spool-mib=16").start().await;
     fleet.allow("pausing a container in blocking mode");
     let options = [&OPTIONS[..], &[("mode", "blocking"), ("max-buffer-size", "1m")]].concat();
-    let lines = [("LOG_LINES", "1000000000")];
+    let lines = [("LOG_LINES", "1000000000"), ("LOG_PADDING", "500")];
     fleet.register_logged("storm", &lines, ecs::LogDriver::Awslogs, &options).await.expect("register");
-    let task = fleet.start_task_on("storm", 0).await.expect("started");
+    // With a controller to deliver to, the agent may keep up and never pause the container.
+    let id = storm_unheard(&mut fleet, "storm").await;
     until("it is paused", SOON, async || ensure_paused(&fleet, 1)).await;
     fleet.stop(Member::Agent(0)).await;
     ensure_paused(&fleet, 0).expect("an agent that ends in order leaves none behind");
     fleet.start(Member::Agent(0)).await;
     until("it is paused again", SOON, async || ensure_paused(&fleet, 1)).await;
-    let id = id_of(&task).to_owned();
-    fleet.berth(&["task", "stop", &id]).await.expect("it stops");
+    fleet.start(Member::Controller(0)).await;
+    until("it is stopped", SOON, async || fleet.berth(&["task", "stop", &id]).await.map(drop)).await;
     until("it has ended by itself", SOON, async || {
         let described = fleet.berth(&["task", "describe", &id, "-o", "json"]).await?;
         ensure!(described.contains("\"exitCode\": 0"), "{described}");
         Ok(())
     })
     .await;
+    fleet.allow_disturbance();
     fleet.finish().await;
 }
 
