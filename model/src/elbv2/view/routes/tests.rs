@@ -131,7 +131,10 @@ impl Shop {
         let task = TaskId::new(u128::from((one * 3 + other) % self.tasks.max(1)) + 1);
         let tables = self.world.state.elb().clone();
         let command = match kind {
-            0..=2 => return drop(self.start(one, other + 1)),
+            0..=2 => {
+                self.start(one, other + 1);
+                return;
+            }
             3 => return self.stop(task),
             4 => return self.report(task, fixture::seen(2, TaskStatus::Stopped, START)),
             5 | 6 => return self.put_group(one, other, kind == 6),
