@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use berth_process::volume_archive::{self, TRAILER_BYTES, Trailer};
 use berth_proto::ecs::v1 as ecs;
 use berth_tests::harness::command::run;
 use berth_tests::harness::fleet::{Fleet, Member};
@@ -74,7 +75,10 @@ async fn a_volume_survives_moves_backups_and_the_loss_of_its_host() {
     let truncated = fleet.scratch("truncated.tar").display().to_string();
     fs::write(&truncated, &fs::read(&backup).unwrap()[..100_000]).unwrap();
     fails(&fleet, &["volume", "restore", "rows", &truncated], "truncated or").await;
-    fails(&fleet, &["volume", "restore", "rows", &truncated, "--to", &ids[first]], "truncated or").await;
+    // The CLI accepts this one. Only the host notices, after unpacking it.
+    let mismatched = fleet.scratch("mismatched.tar").display().to_string();
+    fs::write(&mismatched, with_wrong_tree_digest(&fs::read(&backup).unwrap())).unwrap();
+    fails(&fleet, &["volume", "restore", "rows", &mismatched, "--to", &ids[first]], "do not match").await;
     until("the failed import leaves no volume", SOON, async || {
         ensure!(fleet.engine(first).docker(&["volume", "inspect", "rows"]).is_err());
         Ok(())
@@ -176,6 +180,13 @@ async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen()
 }
 
 /// Registers `db`, which mounts each volume at its name.
+fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let archive = volume_archive::copy(&backup[..backup.len() - TRAILER_BYTES], &mut bytes);
+    bytes.extend(Trailer { archive: archive.expect("it is in memory"), tree: Some([1; 32]) }.to_bytes());
+    bytes
+}
+
 async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
     let names = volumes.as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
     let mounts: Vec<_> =
