@@ -179,7 +179,6 @@ async fn the_only_task_exits_before_it_is_replaced_even_if_its_agent_is_frozen()
     fleet.finish().await;
 }
 
-/// Registers `db`, which mounts each volume at its name.
 fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let archive = volume_archive::copy(&backup[..backup.len() - TRAILER_BYTES], &mut bytes);
@@ -187,6 +186,7 @@ fn with_wrong_tree_digest(backup: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Registers `db`, which mounts each volume at its name.
 async fn register(fleet: &Fleet, volumes: Value, labels: Value) {
     let names = volumes.as_array().into_iter().flatten().filter_map(|volume| volume["name"].as_str());
     let mounts: Vec<_> =
