@@ -45,7 +45,7 @@ async fn main() -> ExitCode {
     fleet.create_service(&ServiceSpec::new("web", FEW)).await.expect("create a service");
     let mut samples = Vec::new();
     while Instant::now() < end {
-        churn(&mut fleet, samples.len()).await;
+        Box::pin(churn(&mut fleet, samples.len())).await;
         let sample = sample(&fleet);
         let number = samples.len() + 1;
         say(&format!(
