@@ -105,7 +105,7 @@ mod tests {
             load_balancer: "shop".to_owned(),
             ..Listener::default()
         };
-        let listeners = vec![
+        let listeners = [
             at("10.0.0.7"),
             at(""),
             at("127.0.0.2"),
