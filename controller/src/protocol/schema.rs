@@ -154,6 +154,14 @@ fn is_served(package: &str) -> bool {
     services::of_package(package).is_some_and(|service| service.aws.is_some())
 }
 
+/// Digests are exchanged only between servers, and have no JSON form here.
+fn is_digest(field: &FieldDescriptor) -> bool {
+    match field.kind() {
+        Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind() == Kind::Fixed64,
+        kind => kind == Kind::Fixed64,
+    }
+}
+
 // === impl Message ===
 
 impl Message {
@@ -250,6 +258,7 @@ impl Builder<'_> {
         let is_answer = message.name().ends_with("Response");
         let is_known = |field: &FieldDescriptor| self.extent == Extent::Whole || field.number() < OWN_MEMBERS;
         let known = message.fields().filter(is_known).filter(|field| field.name() != EMPTY_FIELDS);
+        let known = known.filter(|field| self.extent == Extent::Aws || !is_digest(field));
         let mut members: Vec<_> = known.map(|field| self.member(&field, is_answer)).collect();
         members.sort_by_key(|member| member.number);
         let places = || members.iter().enumerate();
