@@ -33,7 +33,7 @@ use journal::{Journal, Record};
 use key::Key;
 use quota::Quotas;
 
-use crate::limits::METRICS;
+use crate::limits::{METRICS, METRICS_PER_NAMESPACE};
 
 /// The folder below the data directory.
 const DIR: &str = "metrics";
@@ -186,7 +186,8 @@ impl Head {
         });
         let mut ended: Vec<(u32, Key)> = ended.map(|(key, last)| (*last, key.clone())).collect();
         ended.sort_unstable_by_key(|(last, _)| *last);
-        for (_, key) in ended.iter().take(excess + METRICS / 10) {
+        let quota = if key.is_built_in() { METRICS } else { METRICS_PER_NAMESPACE };
+        for (_, key) in ended.iter().take(excess + quota / 10) {
             self.known.remove(key);
         }
         self.quotas = Quotas::of(self.known.keys());

@@ -62,13 +62,14 @@ fn tasks_that_ended_make_room_for_those_that_run() {
         point
     };
     let left_out = |points| store.store(&StoreMetricsRequest { points, is_whole: true });
-    let ended = (0..METRICS / 2).map(|task| of_task(task, NOW - 600)).collect();
+    let quota = METRICS_PER_NAMESPACE;
+    let ended = (0..quota / 2).map(|task| of_task(task, NOW - 600)).collect();
     assert_eq!(left_out(ended), 0);
-    assert_eq!(left_out(vec![of_task(METRICS, NOW - 599)]), 1, "all of them run");
+    assert_eq!(left_out(vec![of_task(quota, NOW - 599)]), 1, "all of them run");
     store.tidy(NOW).unwrap();
-    assert_eq!(left_out(vec![of_task(METRICS, NOW), of_task(METRICS + 1, NOW)]), 0);
+    assert_eq!(left_out(vec![of_task(quota, NOW), of_task(quota + 1, NOW)]), 0);
     let listed = store.of("us-east-1").metrics(None).len();
-    assert!((METRICS / 3..METRICS / 2).contains(&listed), "most of the others are still known: {listed}");
+    assert!((quota / 3..quota / 2).contains(&listed), "most of the others are still known: {listed}");
 }
 
 #[test]
