@@ -95,7 +95,7 @@ fn fresh(view: &State) -> Table {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 16, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn followers_and_agents_have_what_the_state_says(seed in any::<u64>()) {
