@@ -124,6 +124,7 @@ impl Shop {
             id: id.clone(),
             ..SecurityGroup::default()
         };
+        self.world.state.index.add_group(&group);
         self.world.state.security_groups.insert(id, Arc::new(group));
     }
 
