@@ -31,6 +31,14 @@ pub(crate) async fn register_job(api: &Api) -> Result<()> {
         }],
         ..Default::default()
     };
+    // Only a task with several containers has a cgroup of its own.
+    let sidecar = ecs::ContainerDefinition {
+        name: text("sidecar"),
+        image: container.image.clone(),
+        command: ["sh", "-c", "true"].map(str::to_owned).into(),
+        essential: Some(false),
+        ..Default::default()
+    };
     let scope = Some(ecs::Scope::Task.into());
     let docker_volume_configuration = Some(ecs::DockerVolumeConfiguration { scope, ..Default::default() });
     let request = ecs::RegisterTaskDefinitionRequest {
@@ -38,7 +46,7 @@ pub(crate) async fn register_job(api: &Api) -> Result<()> {
         network_mode: Some(ecs::NetworkMode::Awsvpc.into()),
         cpu: text("256"),
         memory: text("64"),
-        container_definitions: vec![container],
+        container_definitions: vec![container, sidecar],
         volumes: vec![ecs::Volume { name: text(JOB), docker_volume_configuration, ..Default::default() }],
         ..Default::default()
     };
