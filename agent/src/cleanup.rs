@@ -175,7 +175,7 @@ impl Cleanup {
         let mut kept = active.clone();
         let mut removed = 0;
         for container in &listed {
-            let is_dead = container.status != Status::Running && !active.contains(&task_of(container));
+            let is_dead = !active.contains(&task_of(container)) && !self.is_running(container).await?;
             let id = &container.runtime_id;
             // Asked last: a collector's time begins with the question.
             if !is_dead || !self.is_due(id, wait).await? || self.is_held(id) {
@@ -194,6 +194,15 @@ impl Cleanup {
             self.parts.metrics.containers_removed(removed);
         }
         Ok(kept)
+    }
+
+    /// Docker keeps listing a container as running if it exited while the disk was full, so the list is not enough.
+    async fn is_running(&self, container: &Listed) -> Result<bool, Error> {
+        if container.status != Status::Running {
+            return Ok(false);
+        }
+        let current = self.parts.runtime.inspect(&container.runtime_id).await?;
+        Ok(current.is_some_and(|current| current.status == Status::Running))
     }
 
     /// Whether something that the container wrote has yet to be sent.

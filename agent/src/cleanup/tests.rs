@@ -143,6 +143,17 @@ async fn a_dead_container_is_kept_for_the_wait_and_then_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dead_container_that_is_still_listed_as_running_is_removed() {
+    let stale = sim::Options { has_stale_list: true, ..sim::Options::default() };
+    let mut host = host_with(Options::default(), stale).await;
+    host.run(1, "sim/exit:0").await;
+    assert_eq!(host.containers().await, 1);
+    pass(Duration::from_secs(3 * 60 * 60)).await;
+    host.cleanup.look().await.unwrap();
+    assert_eq!(host.containers().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_is_set_back_does_not_prolong_the_wait() {
     let mut host = host(Options::default()).await;
     host.run(1, "sim/exit:0").await;

@@ -41,6 +41,8 @@ pub struct Options {
     pub start_latency: Duration,
     /// How long it takes to list the containers.
     pub list_latency: Duration,
+    /// The list shows every container as running, as Docker's does for one that exited while its disk was full.
+    pub has_stale_list: bool,
     /// What the host offers.
     pub host: Host,
     /// How full its disk is, if that is known.
@@ -109,7 +111,13 @@ impl Default for Options {
             volume_drivers: vec!["local".to_owned()],
             capabilities: capabilities.into_iter().map(str::to_owned).chain(of_api).collect(),
         };
-        Self { start_latency: Duration::ZERO, list_latency: Duration::ZERO, host, disk: None }
+        Self {
+            start_latency: Duration::ZERO,
+            list_latency: Duration::ZERO,
+            has_stale_list: false,
+            host,
+            disk: None,
+        }
     }
 }
 
@@ -300,7 +308,7 @@ impl Runtime for Sim {
         let entry = |(id, container): (&String, &world::Simulated)| Listed {
             runtime_id: id.clone(),
             labels: container.labels(),
-            status: container.status,
+            status: if self.options.has_stale_list { super::Status::Running } else { container.status },
         };
         let listed = self.up()?.containers.iter().map(entry).collect();
         // As with Docker, the list may be outdated when it arrives.
