@@ -32,7 +32,6 @@ async fn a_controller_without_a_majority_answers_nothing() {
     let Some(python) = require_aws_clients() else { return };
     let mut fleet = Fleet::builder().controllers(3).agents(0).simulated().start().await;
     fleet.allow_disturbance();
-    fleet.allow("a request got no response");
     fleet.kill(Member::Controller(1));
     fleet.kill(Member::Controller(2));
     // Until it notices the loss, a leader proposes writes, and their result is unknown.

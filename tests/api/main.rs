@@ -106,7 +106,7 @@ async fn definitions_as_people_write_them_run_and_stop() {
     }
     // On a host of its own: the definitions ask for ports of the host, and some for addresses.
     let fleet = Fleet::builder().controllers(1).agents(1).on_hosts().start().await;
-    Clients::new(&python, &fleet).run("corpus.py").await;
+    Clients::new(&python, &fleet).run_within("corpus.py", Duration::from_secs(600)).await;
     fleet.finish().await;
 }
 

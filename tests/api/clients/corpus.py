@@ -11,6 +11,7 @@ import pathlib
 import re
 import resource
 import sys
+import threading
 import time
 
 from berth import client, until
@@ -21,6 +22,8 @@ IMAGE = "berth-shell:1"
 MOST_FILES = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 # How many tasks run at a time.
 AT_ONCE = 6
+# Held while a task waits for room. Otherwise small tasks would keep overtaking one that needs the whole host.
+TURN = threading.Lock()
 
 PLACEHOLDERS = [
     (r"\{\{must_env `AWS_ACCOUNT_ID`\}\}|\bACCOUNT_ID\b", "000000000000"),
@@ -136,15 +139,17 @@ def start(arn, given):
     what = {"taskDefinition": arn}
     if given.get("networkMode") == "awsvpc":
         what["networkConfiguration"] = {"awsvpcConfiguration": {"subnets": ["subnet-1"]}}
-    deadline = time.monotonic() + 120
-    while True:
-        reply = ecs.run_task(**what)
-        if reply["tasks"]:
-            return reply["tasks"][0]["taskArn"]
-        reasons = {failure["reason"] for failure in reply["failures"]}
-        if not all(reason.startswith("RESOURCE") for reason in reasons) or time.monotonic() > deadline:
-            raise AssertionError(f"no place: {reply['failures']}")
-        time.sleep(0.2)
+    with TURN:
+        # The tasks ahead have 120 s to start and as long to stop.
+        deadline = time.monotonic() + 250
+        while True:
+            reply = ecs.run_task(**what)
+            if reply["tasks"]:
+                return reply["tasks"][0]["taskArn"]
+            reasons = {failure["reason"] for failure in reply["failures"]}
+            if not all(reason.startswith("RESOURCE") for reason in reasons) or time.monotonic() > deadline:
+                raise AssertionError(f"no place: {reply['failures']}")
+            time.sleep(0.2)
 
 
 def live(path):

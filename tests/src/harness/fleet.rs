@@ -42,8 +42,12 @@ pub use named::{Asked, Asking, asked};
 pub use shifted::Pair;
 
 /// Two busy cores may keep a controller silent for a while, and at the end of a test they go one after another.
-const BACKGROUND: [&str; 2] =
-    ["a controller is unreachable", "cannot reach the leader; disconnecting agents"];
+const BACKGROUND: [&str; 3] = [
+    "a controller is unreachable",
+    "cannot reach the leader; disconnecting agents",
+    // Any election can fail a request in flight. Its client gets the error, and decides whether the test fails.
+    "a request got no response",
+];
 
 /// Warnings that follow when a process or a host goes away and comes back.
 const DISTURBANCE: [&str; 2] = [
