@@ -22,7 +22,6 @@ use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
 use berth_process::net::Web;
 use berth_process::shutdown::Shutdown;
-use berth_proto::DESCRIPTOR_SET;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
@@ -42,6 +41,7 @@ pub(crate) mod handlers;
 pub mod lengths;
 pub(crate) mod load;
 mod metrics;
+mod reflection;
 mod region;
 pub(crate) mod scope;
 pub(crate) mod trace;
@@ -141,9 +141,6 @@ pub enum Error {
     /// The identity file holds no usable sealing key.
     #[error("cannot use the sealing key of the identity file")]
     SealingKey(#[from] NotASealingKey),
-    /// The schema cannot be described to clients that ask for it.
-    #[error("cannot serve the schema")]
-    Reflection(#[from] tonic_reflection::server::Error),
 }
 
 // === impl Api ===
@@ -214,17 +211,9 @@ impl Api {
         routes: Routes,
         operations: &'static Operations,
         is_throttled: edge::IsThrottled,
-    ) -> Result<Routes, Error> {
-        let reflection = || {
-            tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(DESCRIPTOR_SET)
-                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-                .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
-        };
+    ) -> Routes {
         let health = HealthServer::new(HealthService::from_health_reporter(self.health.clone()));
-        let routes = routes.add_service(health);
-        // Some clients, including Python's, only know v1alpha.
-        let routes = routes.add_service(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
+        let router = reflection::add_to(routes.add_service(health).into_axum_router());
         let (authenticator, authorizer) = (self.authenticator(), self.authorizer(operations));
         let (audit, regions, usage) = (self.audit(), self.regions(), self.usage());
         let (load, edge) = (self.load.clone(), self.edge.clone());
@@ -241,7 +230,6 @@ impl Api {
                 .behind((load.clone(), is_throttled), load::bound)
                 .behind((edge.clone(), is_throttled), edge::edge)
         });
-        let router = routes.into_axum_router().layer(lengths::layer()).layer(chain);
-        Ok(Routes::from(router).prepare())
+        Routes::from(router.layer(lengths::layer()).layer(chain)).prepare()
     }
 }

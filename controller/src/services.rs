@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use tonic::service::Routes;
 
 use self::definition::{AwsService, Definition};
+use crate::api::Api;
 use crate::api::authorization::Operations;
-use crate::api::{self, Api};
 use crate::client::NamedJob;
 use crate::reconcile::Start;
 
@@ -87,7 +87,7 @@ pub(crate) static JOBS: &[NamedJob] = &[
 ];
 
 /// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.
-pub fn routes(api: &Api, others: Routes) -> Result<Routes, api::Error> {
+pub fn routes(api: &Api, others: Routes) -> Routes {
     let routes = ALL.iter().fold(others, |routes, service| (service.routes)(routes, api.handlers()));
     api.routes(routes, operations(), is_throttled)
 }

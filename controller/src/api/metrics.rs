@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use berth_proto::DESCRIPTOR_SET;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
-use prost::Message;
-use prost_types::FileDescriptorSet;
 use tonic::Code;
+
+use super::descriptors::POOL;
 
 /// The counters. Clones count into the same.
 #[derive(Clone, Debug)]
@@ -93,14 +92,9 @@ impl Drop for InFlight {
 
 /// The path of every method of the schema.
 fn methods() -> BTreeSet<String> {
-    let set = FileDescriptorSet::decode(DESCRIPTOR_SET).expect("the schema was encoded at build time");
     let mut paths = BTreeSet::new();
-    for file in &set.file {
-        for service in &file.service {
-            let (package, service) = (file.package(), (service.name(), &service.method));
-            paths
-                .extend(service.1.iter().map(|method| format!("/{package}.{}/{}", service.0, method.name())));
-        }
+    for service in POOL.services() {
+        paths.extend(service.methods().map(|method| format!("/{}/{}", service.full_name(), method.name())));
     }
     paths
 }

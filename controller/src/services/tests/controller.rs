@@ -138,7 +138,7 @@ impl Controller {
         };
         let mut registry = Registry::default();
         let api = Api::new(parts, &identity, &mut registry).expect("an API");
-        let channel = serve(services::routes(&api, Routes::default()).expect("routes"), &shutdown);
+        let channel = serve(services::routes(&api, Routes::default()), &shutdown);
         Self { consensus, identity, clock, hand, api, logged, registry, channel, shutdown }
     }
 

@@ -157,7 +157,7 @@ async fn a_lagging_controller_rejects_an_administrator_key_that_was_deleted_else
 #[tokio::test]
 async fn a_call_in_process_brings_its_principal() {
     let controller = Controller::start().await;
-    let routes = services::routes(&controller.api, Routes::default()).unwrap();
+    let routes = services::routes(&controller.api, Routes::default());
     let mut client = ClustersClient::new(routes);
     let mut request = Request::new(pb::CreateClusterRequest {
         cluster_name: Some("new".into()),
