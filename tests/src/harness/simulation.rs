@@ -63,14 +63,14 @@ impl Simulation {
             Box::pin(Workload::prepare(&api, services, timeout)).await.expect("prepare services");
         progress("load balancers, namespaces, security groups and task definitions are created");
         let agents = start_agents(&fleet, hosts, timeout).await.expect("start the agents");
-        progress("hosts are registered");
-        Box::pin(workload.create_services(&api, timeout)).await.expect("create services");
-        progress("services are created");
         let watch = format!("--sim-watch {WATCHED_GROUP}");
         let flags = format!("--sim-count {} --host-name {HOST} {watch}", hosts - 1);
         let proxies = spawn(&fleet, "proxies", "proxy", &flags).await.expect("start the proxies");
         let flags = format!("--sim-count 1 --host-name {HOST}-{} {watch}", hosts - 1);
         let whole_proxy = spawn(&fleet, "whole-proxy", "proxy", &flags).await.expect("start the last proxy");
+        progress("hosts are registered");
+        Box::pin(workload.create_services(&api, timeout)).await.expect("create services");
+        progress("services are created");
         workload.await_tasks(&api, timeout).await.expect("tasks start");
         progress("tasks are running");
         let (targets, records) = (0, 0);
