@@ -30,7 +30,7 @@ use crate::store::metrics::OfRegion;
 const READ_METRICS: [&str; 3] = ["alarm", "autoscaling", "group-scaling"];
 
 /// Reconcilers that may look at all tasks in a round. They plan on a blocking thread too.
-const READ_ALL_TASKS: [&str; 2] = ["capacity", "rebalance"];
+const READ_ALL_TASKS: [&str; 3] = ["capacity", "rebalance", "traffic"];
 
 /// How soon to look again after a proposal that did not get through.
 const RETRY: Duration = Duration::from_millis(200);

@@ -266,16 +266,20 @@ impl PeerSessions for PeerDoor {
         self.heard.vouch(proxies);
     }
 
-    fn observe_proxies(&self, statuses: Vec<peer::ProxyStatus>, counters: &[traffic::Report]) -> Vec<String> {
-        self.heard.observe(statuses, counters)
+    async fn observe_proxies(
+        &self,
+        statuses: Vec<peer::ProxyStatus>,
+        counters: Vec<traffic::Report>,
+    ) -> Vec<String> {
+        self.heard.unblocked(move |heard| heard.observe(statuses, &counters)).await
     }
 
     fn hear_proxies(&self, reports: Vec<traffic::Report>) {
         self.heard.hear(reports);
     }
 
-    fn describe_targets(&self, arn: &str) -> Vec<traffic::Report> {
-        self.heard.targets(arn)
+    async fn describe_targets(&self, arn: String) -> Vec<traffic::Report> {
+        self.heard.unblocked(move |heard| heard.targets(&arn)).await
     }
 
     fn store_metrics(&self, request: peer::StoreMetricsRequest) {

@@ -208,7 +208,8 @@ impl Peers for PeerService {
         }
         self.sessions.hear_proxies(message.proxies);
         self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
-        Ok(Response::new(ReportSessionsResponse { proxies: self.sessions.describe_targets("") }))
+        let proxies = self.sessions.describe_targets(String::new()).await;
+        Ok(Response::new(ReportSessionsResponse { proxies }))
     }
 
     async fn report_observations(
@@ -217,7 +218,7 @@ impl Peers for PeerService {
     ) -> Result<Response<peer::ReportObservationsResponse>, Status> {
         let message = self.open_as_leader(request)?;
         self.sessions.hear_samples(News { tasks: message.samples, hosts: message.hosts });
-        let unknown_proxies = self.sessions.observe_proxies(message.proxies, &message.counters);
+        let unknown_proxies = self.sessions.observe_proxies(message.proxies, message.counters).await;
         Ok(Response::new(peer::ReportObservationsResponse { unknown_proxies }))
     }
 
@@ -225,7 +226,7 @@ impl Peers for PeerService {
         &self,
         request: Request<peer::DescribeTargetsRequest>,
     ) -> Result<Response<peer::DescribeTargetsResponse>, Status> {
-        let summaries = self.sessions.describe_targets(&self.open_as_leader(request)?.target_group);
+        let summaries = self.sessions.describe_targets(self.open_as_leader(request)?.target_group).await;
         Ok(Response::new(peer::DescribeTargetsResponse { summaries }))
     }
 

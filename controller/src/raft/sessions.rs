@@ -63,7 +63,11 @@ pub trait Sessions: Send + Sync + 'static {
     fn vouch_for_proxies(&self, _proxies: Vec<traffic::Beat>) {}
 
     /// Statuses of proxies and increases of their counters. Returns the proxies whose next status has to be whole.
-    fn observe_proxies(&self, _statuses: Vec<ProxyStatus>, _counters: &[traffic::Report]) -> Vec<String> {
+    async fn observe_proxies(
+        &self,
+        _statuses: Vec<ProxyStatus>,
+        _counters: Vec<traffic::Report>,
+    ) -> Vec<String> {
         Vec::new()
     }
 
@@ -71,7 +75,7 @@ pub trait Sessions: Send + Sync + 'static {
     fn hear_proxies(&self, _reports: Vec<traffic::Report>) {}
 
     /// The health of the targets of a group, or with an empty ARN of all groups.
-    fn describe_targets(&self, _arn: &str) -> Vec<traffic::Report> {
+    async fn describe_targets(&self, _arn: String) -> Vec<traffic::Report> {
         Vec::new()
     }
 

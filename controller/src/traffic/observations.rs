@@ -52,7 +52,7 @@ pub async fn report(proxies: Proxies, heard: Heard, samples: Samples) {
         if leader.id == consensus.id() {
             let request = take(&proxies, is_due);
             let counters = if is_due { proxies.roster.lock().take_counters() } else { Vec::new() };
-            let unknown = heard.observe(request.proxies, &counters);
+            let unknown = heard.unblocked(move |heard| heard.observe(request.proxies, &counters)).await;
             proxies.roster.lock().resend(&unknown);
             if is_due {
                 samples.hear(news);
@@ -133,7 +133,8 @@ impl ProxySource for Targets {
         let leader = self.consensus.leadership().borrow().leader.clone();
         let Some(leader) = leader else { return Vec::new() };
         if leader.id == self.consensus.id() {
-            return self.heard.targets(arn);
+            let arn = arn.to_owned();
+            return self.heard.unblocked(move |heard| heard.targets(&arn)).await;
         }
         if self.consensus.view().level() < health::LEVEL {
             return self.heard.relayed();

@@ -84,6 +84,20 @@ impl Default for Heard {
 }
 
 impl Heard {
+    /// Makes a call that needs the reports, on a blocking thread. The planner can hold their lock for longer than an election timeout,
+    /// and callers that waited for it on Raft's threads would cost a new leader its term. Returns the default at shutdown.
+    pub async fn unblocked<T: Default + Send + 'static>(
+        &self,
+        call: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let heard = self.clone();
+        match tokio::task::spawn_blocking(move || call(&heard)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_shutting_down) => T::default(),
+        }
+    }
+
     /// Forgets everything: a new leader has heard of nobody yet.
     pub fn reset(&self) {
         *self.liveness.lock() = Liveness::new();
@@ -337,5 +351,27 @@ mod tests {
         heard.beat(vec![beat("a", 1_200)]);
         let live = heard.live(&view).expect("time enough");
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_runtime_goes_on_while_a_call_waits_for_the_planner() {
+        let heard = Heard::default();
+        let ((locked, is_locked), (finish, planning)) =
+            (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+        let reports = Arc::clone(&heard.reports);
+        let planner = std::thread::spawn(move || {
+            let _reports = reports.lock();
+            locked.send(()).unwrap();
+            planning.recv_timeout(Duration::from_secs(30))
+        });
+        is_locked.recv().unwrap();
+        let heartbeat = async { finish.send(()) };
+        let (targets, _) = tokio::join!(biased; heard.unblocked(|heard| heard.targets("")), heartbeat);
+        assert_eq!((targets, planner.join().unwrap()), (Vec::new(), Ok(())));
     }
 }

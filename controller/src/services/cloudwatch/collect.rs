@@ -55,10 +55,10 @@ pub async fn observe(store: MetricStore, consensus: Consensus, samples: Samples,
         }
         let now = minute(Timestamp::from_unix_ms(clock.unix_ms()));
         let view = consensus.view();
-        let reports = heard.totals(now != seen.current.number);
         // A look at tens of thousands of tasks takes too long for the threads that run consensus.
-        let samples = samples.clone();
+        let (samples, heard) = (samples.clone(), heard.clone());
         let looking = tokio::task::spawn_blocking(move || {
+            let reports = heard.totals(now != seen.current.number);
             let points = seen.end(now, &view, &reports);
             seen.look(&view, &samples, &reports);
             (seen, points)
