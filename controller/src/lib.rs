@@ -33,6 +33,7 @@ pub mod session;
 mod start;
 pub mod store;
 pub mod traffic;
+pub mod turns;
 mod web;
 mod wiring;
 

@@ -39,6 +39,7 @@ use crate::raft::Consensus;
 use crate::raft::consensus::ReadError;
 use crate::region::Chosen;
 use crate::samples::Samples;
+use crate::turns::Turns;
 
 pub mod conduits;
 mod connection;
@@ -83,6 +84,7 @@ pub struct Sessions {
     names: Arc<watch::Sender<names::All>>,
     usage: Questions,
     samples: Samples,
+    turns: Turns,
     /// Whether reports to the leader keep failing. No session is accepted meanwhile.
     is_cut_off: Arc<AtomicBool>,
     shutdown: Shutdown,
@@ -92,7 +94,13 @@ pub struct Sessions {
 
 impl Sessions {
     /// Sessions that read and propose through `consensus` and live no longer than `shutdown`.
-    pub fn new(consensus: Consensus, addressing: Addressing, entropy: Entropy, shutdown: Shutdown) -> Self {
+    pub fn new(
+        consensus: Consensus,
+        addressing: Addressing,
+        turns: Turns,
+        entropy: Entropy,
+        shutdown: Shutdown,
+    ) -> Self {
         let proposer = consensus.proposer();
         let registry = Registry::default();
         let conduits = Conduits::new(registry.clone());
@@ -109,6 +117,7 @@ impl Sessions {
             conduits,
             usage,
             samples,
+            turns,
             addressing,
             fleet,
             names,

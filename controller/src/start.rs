@@ -24,6 +24,7 @@ use crate::services::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;
+use crate::turns::PacedListener;
 use crate::{api, backup, wiring};
 
 mod assembled;
@@ -188,7 +189,7 @@ pub async fn run<L: Listen>(
     let (served, certificate) = (serving.clone(), certificates.grpc());
     certificates.follow(&consensus, &shutdown);
     serving.spawn("server", OnError::Shutdown, async move {
-        net::serve_with(Protocol::Http2, routes, listen, certificate, &served).await
+        net::serve_with(Protocol::Http2, routes, PacedListener::new(listen), certificate, &served).await
     });
     follow_readiness(&consensus, readiness, &shutdown);
     let addresses = serde_json::json!({ "grpc": address, "ops": ops_address, "aws": aws_address });

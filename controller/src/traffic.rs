@@ -32,6 +32,7 @@ use crate::limits::{PROXIES, PROXY_SYNCS};
 use crate::raft::Consensus;
 use crate::region::Chosen;
 use crate::store::logs::LogArchive;
+use crate::turns::Turns;
 
 mod access_log;
 mod connection;
@@ -64,8 +65,9 @@ pub struct Proxies {
     /// Sessions that the publisher has yet to take.
     joining: Arc<Mutex<Vec<Slot>>>,
     joined: Arc<Notify>,
-    /// Turns to send a session's first table.
+    /// Bounds the first tables that are in memory at a time.
     syncs: Arc<Semaphore>,
+    turns: Turns,
     entropy: Entropy,
     /// Where access logs go.
     archive: Arc<dyn LogArchive>,
@@ -85,6 +87,7 @@ impl Proxies {
         consensus: Consensus,
         identity: &ClusterIdentity,
         (archive, web): (Arc<dyn LogArchive>, Web),
+        turns: Turns,
         entropy: Entropy,
         shutdown: Shutdown,
     ) -> Result<Self, NotASealingKey> {
@@ -101,6 +104,7 @@ impl Proxies {
             joining: Arc::default(),
             joined: Arc::default(),
             syncs: Arc::new(Semaphore::new(PROXY_SYNCS)),
+            turns,
             entropy,
             archive,
             key_sets,

@@ -7,6 +7,7 @@ use super::restore::{DeferredStops, stale_reports};
 use super::*;
 use crate::proposer::ProposeError;
 use crate::raft::directory::Directory;
+use crate::turns::Turn;
 
 use berth_model::ecs::instance_health::Checks;
 use futures::FutureExt;
@@ -58,6 +59,9 @@ pub(super) struct Connection {
     health: Option<Checks>,
     deferred: DeferredStops,
     in_flight: Option<InFlight>,
+    /// Awaited while the network or the names may have changed.
+    turn: Option<Turn>,
+    has_manifest: bool,
 }
 
 /// Why a session ends.
@@ -95,6 +99,8 @@ impl Connection {
             health: None,
             deferred: DeferredStops::default(),
             in_flight: None,
+            turn: None,
+            has_manifest: false,
         }
     }
 
@@ -120,13 +126,21 @@ impl Connection {
                 // Cancel-safe: the future stays in `in_flight` and goes on where it was.
                 (sequence, result) = pending_or(&mut self.in_flight) => self.proposed(sequence, result).await,
                 // Cancel-safe: `notified` keeps a permit that was not consumed.
-                () = self.manifest_changed.notified() => self.send_difference().await,
+                () = self.manifest_changed.notified(), if self.has_manifest => self.send_difference().await,
                 // Cancel-safe: a version that was not seen stays unseen.
                 Ok(()) = self.directory.changed() => self.send_directory().await,
                 // Cancel-safe: a version that was not seen stays unseen.
-                Ok(()) = self.fleet.changed() => self.send_network().await,
+                Ok(()) = self.fleet.changed(), if self.turn.is_none() => {
+                    self.turn = Some(self.sessions.turns.request());
+                    Ok(())
+                }
                 // Cancel-safe: a version that was not seen stays unseen.
-                Ok(()) = self.names.changed() => self.send_names().await,
+                Ok(()) = self.names.changed(), if self.turn.is_none() => {
+                    self.turn = Some(self.sessions.turns.request());
+                    Ok(())
+                }
+                // Cancel-safe: it stays in `turn`.
+                _ = pending_or(&mut self.turn) => self.send_updates().await,
                 // Cancel-safe: a message that was not returned stays in the stream.
                 message = inbound.message() => {
                     (heard, stalls) = (Instant::now(), 0);
@@ -176,10 +190,19 @@ impl Connection {
         self.gathering.add(0, &hello.tasks);
         self.send(controller_message::Message::Welcome(welcome)).await?;
         self.send_directory().await?;
-        // Tasks that are to start need to know what their address can be.
+        self.turn = Some(self.sessions.turns.request());
+        Ok(())
+    }
+
+    /// Sends what has changed of the network and the names. The first manifest follows them, because its tasks need both.
+    async fn send_updates(&mut self) -> Result<(), End> {
+        self.turn = None;
         self.send_network().await?;
         self.send_names().await?;
-        self.send_whole().await
+        if !self.has_manifest {
+            self.send_whole().await?;
+        }
+        Ok(())
     }
 
     async fn receive(&mut self, message: pb::AgentMessage) -> Result<(), End> {
@@ -282,6 +305,7 @@ impl Connection {
 
     async fn send_whole(&mut self) -> Result<(), End> {
         let view = self.view();
+        self.has_manifest = true;
         let manifest = self.sent.whole(&view, self.instance);
         self.send(controller_message::Message::Manifest(manifest)).await
     }
@@ -319,6 +343,9 @@ impl Connection {
     }
 
     async fn send_difference(&mut self) -> Result<(), End> {
+        if !self.has_manifest {
+            return self.send_updates().await;
+        }
         let view = self.view();
         match self.sent.difference(&view, self.instance) {
             Some(delta) => self.send(controller_message::Message::ManifestDelta(delta)).await,
@@ -399,9 +426,9 @@ impl Connection {
     }
 }
 
-/// The proposal under way; never, if there is none.
-async fn pending_or(in_flight: &mut Option<InFlight>) -> (u64, Result<(), ProposeError>) {
-    match in_flight {
+/// The result of a future; never, if there is none.
+async fn pending_or<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
+    match future {
         Some(future) => future.await,
         None => std::future::pending().await,
     }

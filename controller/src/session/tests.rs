@@ -47,7 +47,9 @@ async fn an_agent_that_was_told_more_elsewhere_is_greeted_with_no_less() {
     let (generation, _) = leader.proposer().propose(register).await.unwrap();
 
     let entropy = Entropy::seeded(1);
-    let sessions = Sessions::new(follower.clone(), Addressing::DEFAULT, entropy, Shutdown::new());
+    let shutdown = Shutdown::new();
+    let sessions =
+        Sessions::new(follower.clone(), Addressing::DEFAULT, Turns::start(&shutdown), entropy, shutdown);
     // What the leader has applied, others learn with its next message.
     let view = sessions.caught_up(None, id, generation).await.unwrap();
     assert_eq!(manifest::generation(&view, id), generation);

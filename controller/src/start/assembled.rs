@@ -44,6 +44,7 @@ use crate::store::logs::{self, Disk, Quorum};
 use crate::store::metrics::MetricStore;
 use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Heard, Proxies, heartbeat};
+use crate::turns::Turns;
 use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
 use crate::{leader, metrics, services, store};
 
@@ -95,7 +96,9 @@ impl Assembled {
     ) -> Result<Self, Error> {
         let proposer = consensus.proposer();
         let addressing = config.addressing().unwrap_or(Addressing::DEFAULT);
-        let sessions = Sessions::new(consensus.clone(), addressing, entropy.clone(), shutdown.child());
+        let turns = Turns::start(shutdown);
+        let sessions =
+            Sessions::new(consensus.clone(), addressing, turns.clone(), entropy.clone(), shutdown.child());
         let leases = Leases::default();
         let archive = Quorum::new(consensus.clone(), disk.clone(), shutdown.child());
         let web = web(config.webhook_ca.as_deref())?;
@@ -105,7 +108,8 @@ impl Assembled {
         let filtering = Filtering::new(archive.clone(), consensus.feed().clone(), clock.clone());
         filtering.start(Arc::clone(&measures) as Arc<dyn api::MetricSource>, shutdown);
         let needed = (Arc::new(filtering.clone()) as Arc<dyn logs::LogArchive>, web.clone());
-        let proxies = Proxies::new(consensus.clone(), identity, needed, entropy.clone(), shutdown.child())?;
+        let proxies =
+            Proxies::new(consensus.clone(), identity, needed, turns, entropy.clone(), shutdown.child())?;
         let heard = Heard::default();
         let current: leader::Current = Arc::new(watch::channel(None).0);
         let reconciling =
@@ -158,7 +162,7 @@ impl Assembled {
             .add_service(blobs.peer_server())
             .add_service(AgentsServer::new(sessions.clone()))
             .add_service(ProxiesServer::new(proxies.clone()).max_decoding_message_size(PROXY_REPORT_BYTES));
-        let routes = services::routes(&api, others)?;
+        let routes = services::routes(&api, others);
         let internal = Internal { routes: routes.clone(), entropy: entropy.clone() };
         let client = Client::new(Arc::new(internal), api.handlers());
         let transport = if config.aws_tls { Transport::Tls } else { Transport::Plain };

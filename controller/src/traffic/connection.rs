@@ -106,8 +106,11 @@ impl Connection {
     ) -> &'static str {
         let mut sent = Sent { digests, ..Sent::default() };
         while desired.changed().await.is_ok() {
-            // A first table can be large, so sessions take turns.
-            let turn = if sent.desired.is_none() { self.proxies.syncs.acquire().await.ok() } else { None };
+            // A first table can be large, so only a few are sent at a time.
+            let permit = if sent.desired.is_none() { self.proxies.syncs.acquire().await.ok() } else { None };
+            if self.proxies.turns.request().await.is_err() {
+                break;
+            }
             let Some(next) = desired.borrow_and_update().clone() else { continue };
             if self.is_revoked() {
                 return REVOKED;
@@ -124,9 +127,9 @@ impl Connection {
                 // There is room again when the connection has taken the last part.
                 tables.reserve().await.ok().map(drop)
             });
-            // A slow proxy loses its turn, but still gets its table.
+            // A slow proxy loses its permit, but still gets its table.
             let in_time = timeout(PROXY_SYNC_TURN, &mut sending).await;
-            drop(turn);
+            drop(permit);
             let is_sent = match in_time {
                 Ok(result) => result.is_some(),
                 Err(_) => sending.await.is_some(),

@@ -14,7 +14,7 @@ use berth_model::state::{State, View};
 use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Proxies, heartbeat};
 
@@ -23,6 +23,9 @@ const PACE: Duration = Duration::from_millis(50);
 
 /// How often the table is checked for a handover that has timed out.
 const HANDOVER_POLL: Duration = Duration::from_millis(500);
+
+/// How long a table outlives its last session. Rendering it anew would stall a thread just when all proxies reconnect.
+const LINGER: Duration = Duration::from_secs(60);
 
 /// What a proxy should have.
 #[derive(Clone, Debug)]
@@ -83,6 +86,7 @@ struct Publication {
     addresses: BTreeMap<String, Vec<String>>,
     key_sets: Option<u64>,
     slots: Vec<Slot>,
+    unused_since: Option<Instant>,
     published: Arc<AtomicU64>,
 }
 
@@ -132,10 +136,12 @@ impl Proxies {
             let (view, key_sets) = (views.borrow_and_update().clone(), *keys.borrow_and_update());
             regions.retain(|region, publication| {
                 publication.slots.retain(|slot| !slot.desired.is_closed());
-                if !publication.slots.is_empty() {
-                    publication.update(&self, &view, &view.in_region(region.as_ref()), key_sets);
+                if publication.slots.is_empty() {
+                    return publication.unused_since.get_or_insert_with(Instant::now).elapsed() < LINGER;
                 }
-                !publication.slots.is_empty()
+                publication.unused_since = None;
+                publication.update(&self, &view, &view.in_region(region.as_ref()), key_sets);
+                true
             });
             let has_handovers = handover::is_possible(&view, self.consensus.now());
             drop(view);
