@@ -352,11 +352,6 @@ mod tests {
         let live = heard.live(&view).expect("time enough");
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[tokio::test]
     async fn the_runtime_goes_on_while_a_call_waits_for_the_planner() {
