@@ -123,29 +123,31 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use tokio::task::JoinSet;
+
     use super::*;
 
     #[tokio::test]
     async fn another_task_runs_between_few_of_a_thousand_sessions() {
         let (turns, served) = (Turns::start(&Shutdown::new()), Arc::new(AtomicUsize::new(0)));
+        let mut tasks = JoinSet::new();
         for _ in 0..1_000 {
             let (turn, served) = (turns.request(), Arc::clone(&served));
-            tokio::spawn(async move {
+            tasks.spawn(async move {
                 turn.await.unwrap();
                 served.fetch_add(1, Ordering::SeqCst);
             });
         }
-        let heartbeats = tokio::spawn(async move {
+        tasks.spawn(async move {
             let (mut seen, mut longest) = (0, 0);
             while seen < 1_000 {
                 tokio::task::yield_now().await;
                 let now = served.load(Ordering::SeqCst);
                 (seen, longest) = (now, longest.max(now - seen));
             }
-            longest
+            assert!(longest <= 100, "{longest} sessions ran in a row");
         });
-        let longest = heartbeats.await.unwrap();
-        assert!(longest <= 100, "{longest} sessions ran in a row");
+        tasks.join_all().await;
     }
 
     /// Always has a connection.
@@ -163,11 +165,12 @@ mod tests {
 
     #[tokio::test]
     async fn another_task_runs_while_a_backlog_is_accepted() {
-        let (mut listener, heartbeat) = (PacedListener::new(Backlog), tokio::spawn(async {}));
+        let (mut listener, mut heartbeat) = (PacedListener::new(Backlog), JoinSet::new());
+        heartbeat.spawn(async {});
         for _ in 0..=BATCH {
             listener.accept().await.unwrap();
         }
-        assert!(heartbeat.is_finished());
+        assert!(heartbeat.try_join_next().is_some());
     }
 
     #[tokio::test(start_paused = true)]
