@@ -14,6 +14,7 @@ use berth_model::state::{State, View};
 use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::{Proxies, heartbeat};
@@ -90,6 +91,8 @@ struct Publication {
     published: Arc<AtomicU64>,
 }
 
+type Publications = BTreeMap<Option<Region>, Publication>;
+
 // === impl Progress ===
 
 impl Progress {
@@ -125,7 +128,7 @@ impl Proxies {
     /// Publishes routing tables until the controller stops.
     pub async fn publish(self) {
         let (mut views, mut keys) = (self.consensus.feed().views(), self.key_sets.versions());
-        let mut regions: BTreeMap<Option<Region>, Publication> = BTreeMap::new();
+        let mut regions = Publications::new();
         loop {
             // Before the view is read: a session has waited for a revision, and must not get an older one.
             for slot in std::mem::take(&mut *self.joining.lock()) {
@@ -134,17 +137,18 @@ impl Proxies {
                 region.slots.push(slot);
             }
             let (view, key_sets) = (views.borrow_and_update().clone(), *keys.borrow_and_update());
-            regions.retain(|region, publication| {
-                publication.slots.retain(|slot| !slot.desired.is_closed());
-                if publication.slots.is_empty() {
-                    return publication.unused_since.get_or_insert_with(Instant::now).elapsed() < LINGER;
-                }
-                publication.unused_since = None;
-                publication.update(&self, &view, &view.in_region(region.as_ref()), key_sets);
-                true
-            });
             let has_handovers = handover::is_possible(&view, self.consensus.now());
-            drop(view);
+            if regions.is_empty() {
+                drop(view);
+            } else {
+                // Some rounds render a whole table, which takes too long for the threads that run Raft.
+                let proxies = self.clone();
+                regions = match spawn_blocking(move || proxies.update(regions, &view, key_sets)).await {
+                    Ok(regions) => regions,
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Err(_shutting_down) => return,
+                };
+            }
             sleep(PACE).await;
             tokio::select! {
                 // Cancel-safe: a change that was not seen is seen the next time.
@@ -157,6 +161,19 @@ impl Proxies {
                 () = sleep(HANDOVER_POLL), if has_handovers => {}
             }
         }
+    }
+
+    fn update(&self, mut regions: Publications, view: &View, key_sets: u64) -> Publications {
+        regions.retain(|region, publication| {
+            publication.slots.retain(|slot| !slot.desired.is_closed());
+            if publication.slots.is_empty() {
+                return publication.unused_since.get_or_insert_with(Instant::now).elapsed() < LINGER;
+            }
+            publication.unused_since = None;
+            publication.update(self, view, &view.in_region(region.as_ref()), key_sets);
+            true
+        });
+        regions
     }
 
     fn common_settings(&self, here: &State) -> pb::Table {

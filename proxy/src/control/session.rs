@@ -1,6 +1,7 @@
 //! The session with a controller: whichever responds. Changes of the table come down, and changes of targets and counters go up.
 //!
-//! Until a controller has sent an update, it may be an older one that expects whole reports.
+//! Until a controller has sent an update, it may be an older one that expects whole reports. While the proxy waits for its first table it
+//! sends only heartbeats, because a controller that lets it wait is busy.
 
 use std::time::Duration;
 
@@ -184,9 +185,9 @@ impl Session {
                     Err(status) => return status,
                 },
                 // Cancel-safe: the changed groups stay listed until a report takes them.
-                () = traffic.news().wait(), if has_room => Occasion::News,
+                () = traffic.news().wait(), if has_room && exchange.has_table => Occasion::News,
                 // Cancel-safe: a tick that was missed comes again.
-                _ = ticks.tick() => Occasion::Tick,
+                _ = ticks.tick() => if exchange.has_table { Occasion::Tick } else { Occasion::Beat },
                 // Cancel-safe: any report says that as well.
                 () = sleep_until(reported + beat.unwrap_or(REPORT)), if beat.is_some() => Occasion::Beat,
                 // Cancel-safe: it stays cancelled.

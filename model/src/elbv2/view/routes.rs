@@ -24,6 +24,7 @@ use crate::servicediscovery::view::connect;
 use crate::state::State;
 
 mod entry;
+mod index;
 pub mod update;
 
 /// See the module.

@@ -52,6 +52,14 @@ pub(crate) struct Clients {
     restricted: BTreeMap<Ipv4Addr, Vec<String>>,
 }
 
+/// A kind of task. A policy treats a host like one without tasks, unless they have a kind in common.
+#[derive(Hash, PartialEq, Eq)]
+pub(crate) enum Caller<'a> {
+    InGroup(&'a str),
+    InVpc(&'a str),
+    WithRestrictedEgress,
+}
+
 // === impl Ports ===
 
 impl<'a> Ports<'a> {
@@ -117,6 +125,12 @@ impl Policy {
         one.restricted != other.restricted || !self.admitted(one).eq(self.admitted(other))
     }
 
+    /// The kinds of tasks that it admits or bars.
+    pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
+        let in_vpc = (!self.blocks.is_empty()).then_some(Caller::InVpc(&self.vpc_id));
+        self.groups.iter().map(|id| Caller::InGroup(id)).chain(in_vpc).chain([Caller::WithRestrictedEgress])
+    }
+
     fn admitted<'a>(&'a self, clients: &'a Clients) -> impl Iterator<Item = &'a Ipv4Addr> {
         let members = self.groups.iter().filter_map(|group| clients.by_group.get(group));
         let inside = clients.by_subnet.iter().filter(|((vpc_id, cidr), _)| {
@@ -147,5 +161,42 @@ impl Clients {
             }
         }
         clients
+    }
+
+    /// The kinds of its tasks.
+    pub(crate) fn callers(&self) -> impl Iterator<Item = Caller<'_>> {
+        let in_vpcs = self.by_subnet.keys().map(|(id, _)| Caller::InVpc(id));
+        let restricted = (!self.restricted.is_empty()).then_some(Caller::WithRestrictedEgress);
+        self.by_group.keys().map(|id| Caller::InGroup(id)).chain(in_vpcs).chain(restricted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_and_a_host_that_it_treats_specially_have_a_kind_of_caller_in_common() {
+        let (address, block) = (Ipv4Addr::new(10, 0, 0, 7), "10.0.0.0/24".parse::<Block>().unwrap());
+        let (group, vpc_id) = ("sg-1".to_owned(), "vpc-1".to_owned());
+        let in_subnet = [((vpc_id.clone(), block), [address].into())].into();
+        let rows = [
+            (
+                Policy { groups: [group.clone()].into(), ..Policy::default() },
+                Clients { by_group: [(group.clone(), [address].into())].into(), ..Clients::default() },
+            ),
+            (
+                Policy { vpc_id, blocks: vec![block], ..Policy::default() },
+                Clients { by_subnet: in_subnet, ..Clients::default() },
+            ),
+            (
+                Policy::default(),
+                Clients { restricted: [(address, vec![group])].into(), ..Clients::default() },
+            ),
+        ];
+        for (policy, clients) in rows {
+            assert!(policy.additions(&clients).is_some(), "{policy:?}");
+            assert!(policy.callers().any(|kind| clients.callers().any(|own| own == kind)), "{policy:?}");
+        }
     }
 }

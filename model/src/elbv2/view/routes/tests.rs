@@ -191,7 +191,7 @@ impl Proxy {
                 return wire::Update::default();
             }
             Some((old, was)) => table.update(&proxy, old, was),
-            None => table.resume(&proxy, &digests(self.entries.values().map(|it| (it.key, it.version)))),
+            None => table.resume(&proxy, &self.digests()),
         };
         self.entries.retain(|key, _| {
             !update.replaced_buckets.contains(&bucket(*key)) && !update.removed.contains(key)
@@ -199,6 +199,10 @@ impl Proxy {
         self.entries.extend(update.entries.iter().map(|entry| (entry.key, entry.clone())));
         self.sent = Some((table.clone(), proxy));
         update
+    }
+
+    fn digests(&self) -> Vec<u64> {
+        digests(self.entries.values().map(|it| (it.key, it.version)))
     }
 
     fn table(&self) -> wire::Table {
@@ -276,8 +280,10 @@ proptest! {
                 proxy.follow(&name, &mut routes, &old, &changed);
                 let expected = expected(&shop.world.state, host);
                 prop_assert_eq!(&normal(proxy.table()), &expected, "{}", name);
+                let (sent, known) = (&proxy.sent.as_ref().unwrap().1, proxy.digests());
+                prop_assert_eq!(routes.table().resume(sent, &known), wire::Update::default(), "{} resumes", name);
                 let mut whole = wire::Table::default();
-                routes.table().fill(&proxy.sent.as_ref().unwrap().1, &mut whole);
+                routes.table().fill(sent, &mut whole);
                 prop_assert_eq!(&normal(whole), &expected, "the whole table of {}", name);
                 let is_followed = shop.world.state.elb().health("web").is_some_and(|it| !it.checkers.contains(&name));
                 prop_assert_eq!(proxy.table().target_groups.iter().any(|it| it.is_checked_elsewhere), is_followed);
@@ -313,4 +319,19 @@ fn a_change_reaches_only_the_proxies_that_need_it_and_a_reconnect_resends_nothin
     );
     proxies.iter_mut().for_each(|proxy| proxy.sent = None);
     assert_eq!(follow(&shop, &mut Routes::default(), &mut proxies), [0, 0]);
+}
+
+#[test]
+fn a_reconnect_renders_only_the_entries_that_mention_its_host() {
+    let (mut shop, mut routes) = (Shop::new(), Routes::default());
+    (0..3).for_each(|number| shop.put_group(number, number, false));
+    shop.start(1, 1);
+    shop.start(2, 2);
+    shop.change((10, 2, 0));
+    update(&mut routes, &shop.world.state);
+    let particular = ["h1", "h2", "h3"].map(|name| {
+        let clients = routes.host(name).clients;
+        routes.table().index.particular(name, &clients).len()
+    });
+    assert_eq!(particular, [2, 3, 0], "the listener and the group of one port, and h2 checks a group");
 }

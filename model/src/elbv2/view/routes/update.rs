@@ -8,12 +8,16 @@ use berth_proto::traffic::v1 as wire;
 use imbl::OrdMap;
 
 use super::entry::{Entry, Rendered, Value};
+use super::index::{Index, plain_version};
 use crate::core::diff::changes;
 use crate::servicediscovery::view::admission::Clients;
 
 /// One version of a region's routing table.
 #[derive(Clone, Debug, Default)]
-pub struct Table(OrdMap<u64, Shared>);
+pub struct Table {
+    entries: OrdMap<u64, Shared>,
+    pub(super) index: Index,
+}
 
 /// The entries that differ between two versions, with their old and new values.
 #[derive(Debug)]
@@ -56,34 +60,41 @@ impl Table {
     /// Returns the key of the entry.
     pub(super) fn put(&mut self, owner: &str, entry: Entry) -> u64 {
         let key = entry.key(owner);
-        if self.0.get(&key).is_none_or(|known| *known.0 != entry) {
-            self.0.insert(key, Shared(Arc::new(entry)));
+        if self.entries.get(&key).is_none_or(|known| *known.0 != entry) {
+            self.remove(key);
+            self.index.add(key, &entry);
+            self.entries.insert(key, Shared(Arc::new(entry)));
         }
         key
     }
 
     pub(super) fn remove(&mut self, key: u64) {
-        self.0.remove(&key);
+        if let Some(Shared(old)) = self.entries.remove(&key) {
+            self.index.remove(key, &old);
+        }
     }
 
     /// What has changed since `old`.
     pub fn since<'a>(&'a self, old: &'a Self) -> Difference<'a> {
-        Difference(changes(&old.0, &self.0).map(|(_, old, new)| [old, new]).collect())
+        Difference(changes(&old.entries, &self.entries).map(|(_, old, new)| [old, new]).collect())
     }
 
     /// The update for a proxy that got `old` when it was described by `was`.
     pub fn update(&self, proxy: &Subscriber, old: &Self, was: &Subscriber) -> wire::Update {
-        let mut keys: BTreeSet<u64> = changes(&old.0, &self.0).map(|(key, ..)| *key).collect();
+        let mut keys: BTreeSet<u64> = changes(&old.entries, &self.entries).map(|(key, ..)| *key).collect();
         let (before, now) = (&was.host.clients, &proxy.host.clients);
         if before != now {
-            let is_affected =
-                |entry: &Entry| entry.policy.as_ref().is_some_and(|it| it.distinguishes(before, now));
-            keys.extend(self.0.iter().filter(|(_, entry)| is_affected(&entry.0)).map(|(key, _)| *key));
+            let is_affected = |key: &u64| {
+                let policy = self.entries.get(key).and_then(|entry| entry.0.policy.as_ref());
+                policy.is_some_and(|policy| policy.distinguishes(before, now))
+            };
+            let [then, next] = [before, now].map(|clients| self.index.particular(&proxy.id, clients));
+            keys.extend(then.union(&next).copied().filter(is_affected));
         }
         let mut update = wire::Update::default();
         for key in keys {
-            let known = was.render(old.0.get(&key)).map(|known| known.version);
-            match proxy.render(self.0.get(&key)) {
+            let known = was.render(old.entries.get(&key)).map(|known| known.version);
+            match proxy.render(self.entries.get(&key)) {
                 Some(new) if known != Some(new.version) => update.entries.push(new.message(key)),
                 None if known.is_some() => update.removed.push(key),
                 Some(_) | None => {}
@@ -94,21 +105,34 @@ impl Table {
 
     /// The update for a proxy whose entries have these digests. Without any, it has no entries.
     pub fn resume(&self, proxy: &Subscriber, theirs: &[u64]) -> wire::Update {
-        let rendered = self.0.iter().filter_map(|(key, entry)| Some((*key, proxy.render(Some(entry))?)));
-        let all: Vec<(u64, Rendered<'_>)> = rendered.collect();
-        let ours = digests(all.iter().map(|(key, entry)| (*key, entry.version)));
+        let ours = self.digests(proxy);
         let differs = |at: u32| ours[at as usize] != theirs.get(at as usize).copied().unwrap_or_default();
-        let changed = all.iter().filter(|(key, _)| differs(bucket(*key)));
+        let changed = self.entries.iter().filter(|(key, _)| differs(bucket(**key)));
         wire::Update {
             replaced_buckets: (0..berth_proto::routes::BUCKETS).filter(|at| differs(*at)).collect(),
-            entries: changed.map(|(key, entry)| entry.message(*key)).collect(),
+            entries: changed
+                .filter_map(|(key, entry)| Some(proxy.render(Some(entry))?.message(*key)))
+                .collect(),
             ..wire::Update::default()
         }
     }
 
+    /// The digests of a proxy that is up to date.
+    fn digests(&self, proxy: &Subscriber) -> Vec<u64> {
+        let keys = self.index.particular(&proxy.id, &proxy.host.clients);
+        let entries: Vec<_> =
+            keys.into_iter().filter_map(|key| Some((key, self.entries.get(&key)?))).collect();
+        let own = entries.iter().filter_map(|(key, entry)| Some((*key, proxy.render(Some(entry))?.version)));
+        let plain =
+            entries.iter().filter_map(|(key, it)| Some((*key, plain_version(&it.0, proxy.has_keys)?)));
+        let corrections =
+            digests(own).into_iter().zip(digests(plain)).map(|(own, plain)| own.wrapping_sub(plain));
+        corrections.zip(self.index.digests(proxy.has_keys)).map(|(one, all)| all.wrapping_add(one)).collect()
+    }
+
     /// Adds all entries to `table`, for a proxy that gets whole tables and checks every target.
     pub fn fill(&self, proxy: &Subscriber, table: &mut wire::Table) {
-        for Shared(entry) in self.0.values().filter(|entry| proxy.needs(entry)) {
+        for Shared(entry) in self.entries.values().filter(|entry| proxy.needs(entry)) {
             match &entry.value {
                 Value::Listener(listener) => {
                     let mut listener = (**listener).clone();
