@@ -11,6 +11,7 @@ use berth_proto::agent::v1 as pb;
 use tokio::time::sleep;
 
 use super::Sessions;
+use crate::limits::NETWORK_PAUSE;
 
 /// The names of each region; `None` is the deployment's own. A region is missing until its names are computed.
 pub(super) type All = Arc<BTreeMap<Option<Region>, Table>>;
@@ -74,6 +75,7 @@ impl Sessions {
         let (mut views, mut followers) = (self.consensus.feed().views(), Followers::new());
         loop {
             let view = views.borrow_and_update().clone();
+            let mut has_published = false;
             if !is_current(&followers, &view) {
                 // The first round computes every name, which takes too long for the threads that run consensus.
                 let domain = domain.clone();
@@ -83,16 +85,17 @@ impl Sessions {
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                     Err(_shutting_down) => return,
                 };
-                self.publish_names(&followers);
+                has_published = self.publish_names(&followers);
             }
-            sleep(self.broadcast_pause()).await;
+            sleep(if has_published { self.broadcast_pause() } else { NETWORK_PAUSE }).await;
             if views.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    fn publish_names(&self, followers: &Followers) {
+    /// Returns whether any name has changed.
+    fn publish_names(&self, followers: &Followers) -> bool {
         let all = followers.iter().map(|(region, follower)| (region.clone(), follower.table().clone()));
         let all: All = Arc::new(all.collect());
         self.names.send_if_modified(|known| {
@@ -100,7 +103,7 @@ impl Sessions {
                 all.iter().all(|(region, now)| known.get(region).is_some_and(|it| it.is_identical(now)));
             *known = all;
             !is_same
-        });
+        })
     }
 }
 
