@@ -69,6 +69,9 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the first message of a session may take.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a new session waits for a leader.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
+
 /// The agents of this controller. Cheap to clone.
 #[derive(Clone)]
 pub struct Sessions {
@@ -253,6 +256,13 @@ impl Sessions {
         Ok(())
     }
 
+    /// Whether there is a leader, or is one soon. During an election no other controller would accept the session either.
+    async fn await_leader(&self) -> bool {
+        let mut leadership = self.consensus.leadership();
+        let elected = tokio::time::timeout(ELECTION_WAIT, leadership.wait_for(|now| now.leader.is_some()));
+        matches!(elected.await, Ok(Ok(_)))
+    }
+
     async fn open(
         &self,
         region: Option<Region>,
@@ -264,7 +274,7 @@ impl Sessions {
                 "this controller has reached its limit of {SESSIONS} sessions; try another"
             )));
         }
-        if self.consensus.leadership().borrow().leader.is_none() || self.is_cut_off.load(Ordering::Relaxed) {
+        if self.is_cut_off.load(Ordering::Relaxed) || !self.await_leader().await {
             return Err(Status::unavailable("this controller has no leader; try another"));
         }
         let mut hello = first_message(&mut inbound).await?;

@@ -2,7 +2,7 @@
 
 use super::manifest::{Sent, confirm_stops};
 use super::network::Told;
-use super::reports::{Batch, Gathering};
+use super::reports::{Batch, Gathering, commit};
 use super::restore::{DeferredStops, stale_reports};
 use super::*;
 use crate::proposer::ProposeError;
@@ -12,6 +12,7 @@ use crate::turns::Turn;
 use berth_model::ecs::instance_health::Checks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -375,7 +376,7 @@ impl Connection {
         self.in_flight = Some(
             async move {
                 let result = match command {
-                    Some(command) => proposer.propose(command).await.map(|_| ()),
+                    Some(command) => commit(&proposer, command).await,
                     None => Ok(()),
                 };
                 (sequence, result)
@@ -419,10 +420,10 @@ impl Connection {
     async fn send(&mut self, message: controller_message::Message) -> Result<(), End> {
         self.check_credential().await?;
         let message = pb::ControllerMessage { message: Some(message) };
-        self.outbound
-            .send_timeout(message, SEND_TIMEOUT)
-            .await
-            .map_err(|_| "the agent is not reading messages")
+        self.outbound.send_timeout(message, SEND_TIMEOUT).await.map_err(|error| match error {
+            SendTimeoutError::Timeout(_) => "the agent is not reading messages",
+            SendTimeoutError::Closed(_) => "the connection was lost",
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use berth_model::state::State;
 use berth_proto::agent::v1 as pb;
 
 use crate::limits::REPORTS_PER_COMMAND;
+use crate::proposer::{ProposeError, Proposer};
 
 /// Reports not yet proposed, and the sequence up to which the agent will be acknowledged with them.
 #[derive(Debug, Default)]
@@ -28,6 +29,15 @@ pub(super) struct Batch {
     pub(super) command: Option<Command>,
     /// Everything up to here is in it.
     pub(super) sequence: u64,
+}
+
+/// Proposes reports. A change of leader leaves the outcome unknown, and would end the session of every busy host at once.
+/// Reports have versions, so they are safely proposed a second time.
+pub(super) async fn commit(proposer: &Proposer, reports: Command) -> Result<(), ProposeError> {
+    match proposer.propose(reports.clone()).await {
+        Err(ProposeError::Unknown) => proposer.propose(reports).await.map(drop),
+        result => result.map(drop),
+    }
 }
 
 // === impl Gathering ===
