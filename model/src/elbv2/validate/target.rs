@@ -10,6 +10,7 @@ use wire::TargetHealth as Seen;
 use super::tag::put_group;
 use super::{target_group, too_many};
 use crate::core::error::{ApiError, Exception};
+use crate::ecs::service::Service;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::elbv2::health::Verdict;
 use crate::elbv2::limits::TARGETS_PER_GROUP;
@@ -109,7 +110,8 @@ fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
     let arn = group.arn(view.scope());
     let is_of_hosts = group.spec.target_type() == "instance";
     let mut all = Vec::new();
-    for service in view.services().filter(|service| service.is_balanced()) {
+    let is_member = |service: &Service| group.is_classic() || service.may_be_in(&arn);
+    for service in view.services().filter(|service| service.is_balanced() && is_member(service)) {
         for task in view.tasks_of(&service.key).filter(|task| task.is_running() || task.is_held()) {
             let host = view.instance(task.instance);
             let host_name = || {

@@ -106,6 +106,12 @@ impl Service {
         })
     }
 
+    /// Whether [`Self::balancers_of`] may return this target group for any of its tasks, those of earlier revisions included.
+    pub(crate) fn may_be_in(&self, arn: &str) -> bool {
+        let revisions = self.records.revisions.values().flat_map(|revision| revision.balancers());
+        self.target_groups().chain(revisions.map(|(_, group)| group)).any(|group| group == arn)
+    }
+
     /// Whether any of its tasks may be behind a load balancer.
     pub fn is_balanced(&self) -> bool {
         let of = |spec: &ecs::Service| !spec.load_balancers.is_empty();

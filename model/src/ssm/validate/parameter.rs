@@ -102,7 +102,7 @@ pub fn put(
         let text = "The parameter already exists. To overwrite this value, set the overwrite option in the request to true.";
         return Err(ApiError::new(Exception::ParameterAlreadyExists, text));
     }
-    if known.is_none() && view.parameters().count() >= PARAMETERS {
+    if known.is_none() && view.parameters.len() >= PARAMETERS {
         let text = format!("The limit of {PARAMETERS} parameters is reached.");
         return Err(ApiError::new(Exception::ParameterLimitExceeded, text));
     }
