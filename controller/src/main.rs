@@ -15,6 +15,9 @@ use berth_process::shutdown::Shutdown;
 use berth_process::telemetry;
 use clap::Parser;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     match start() {
         Ok(code) => code,

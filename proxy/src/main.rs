@@ -6,6 +6,9 @@ use berth_process::{files, telemetry};
 use berth_proxy::config::Config;
 use clap::Parser as _;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 // Clients have threads of their own.
 #[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {

@@ -160,8 +160,6 @@ impl Daemon {
         let log = self.open_log()?;
         let mut command = place.command();
         if self.program.ends_with("berth-controller") {
-            // As its unit of systemd has it.
-            command.env("MALLOC_ARENA_MAX", "2");
             super::timing::prepare_controller(&mut command);
         }
         command
