@@ -15,10 +15,11 @@ use berth_tests::harness::simulation::{Simulation, TASKS_PER_SERVICE};
 use berth_tests::harness::wait::{throughout, try_until};
 use tokio::time::Instant;
 
-use meter::Meter;
+use meter::{Meter, Usage};
 
 const TASKS_PER_HOST: usize = 30;
 const CHANGES: usize = 5;
+const RECONNECTS: usize = 3;
 /// For the work that deployments leave behind.
 const SETTLE: Duration = Duration::from_secs(5);
 /// Longer than the heartbeat timeout, so that a host that is going to be declared lost has been.
@@ -32,6 +33,8 @@ struct Run {
     simulation: Simulation,
     hosts: usize,
     timeout: Duration,
+    /// What the idle phase used.
+    idle: Usage,
     figures: Figures,
 }
 
@@ -47,6 +50,7 @@ pub(crate) async fn measure() {
         let hosts = size.trim().parse().expect("BERTH_SCALE_HOSTS is a list of numbers");
         columns.push((hosts, Box::pin(run(hosts)).await));
     }
+    columns.sort_by_key(|(hosts, _)| *hosts);
     print_table(&columns);
 }
 
@@ -57,7 +61,7 @@ async fn run(hosts: usize) -> Figures {
     let services = hosts * TASKS_PER_HOST / TASKS_PER_SERVICE;
     let step = |step: &str| progress(hosts, &format!("{step} after {:.0?}", began.elapsed()));
     let simulation = Box::pin(Simulation::start(fleet, (hosts, services), timeout, step)).await;
-    let mut run = Run { simulation, hosts, timeout, figures: Vec::new() };
+    let mut run = Run { simulation, hosts, timeout, idle: Usage::default(), figures: Vec::new() };
     run.record("set-up, s", began.elapsed().as_secs_f64());
     pause(SETTLE).await;
     run.idle().await.expect("idle");
@@ -78,6 +82,7 @@ impl Run {
         let meter = Meter::start(&self.simulation)?;
         pause(seconds("BERTH_SCALE_IDLE_SECONDS", 60)).await;
         let used = meter.read(&self.simulation)?;
+        self.idle = used;
         self.record("idle: CPU of all controllers, % of a core", used.percent(used.all_controllers()));
         self.record("idle: CPU of the leader, %", used.percent(used.controllers[leader]));
         self.record("idle: traffic, kB/s", used.bytes / used.seconds / 1e3);
@@ -107,18 +112,34 @@ impl Run {
         Ok(())
     }
 
-    /// CPU and bytes are counted until every host is up to date.
+    /// CPU and bytes are counted until every host is up to date. What an idle fleet uses in that time is subtracted, because it would
+    /// count the size of the fleet twice.
     async fn reconnect(&mut self) -> Result<()> {
-        let (meter, began_ms) = (Meter::start(&self.simulation)?, Clock::system().unix_ms());
-        let closed = self.simulation.disconnect_all()?;
-        ensure!(closed >= 2 * self.hosts, "only {closed} connections for {} hosts", self.hosts);
-        let converged = self.simulation.change_all(began_ms).await?;
-        let used = meter.read(&self.simulation)?;
-        self.record("all hosts reconnect: all are up to date, ms", millis(converged));
-        self.record("all hosts reconnect: CPU of all controllers, s", used.all_controllers());
-        self.record("all hosts reconnect: traffic, MB", used.bytes / MEGABYTE);
-        self.record("all hosts reconnect: CPU of the simulators, s", used.simulators);
-        self.aftermath().await
+        let mut rounds = Vec::new();
+        for _ in 0..RECONNECTS {
+            let (meter, began_ms) = (Meter::start(&self.simulation)?, Clock::system().unix_ms());
+            let closed = self.simulation.disconnect_all()?;
+            ensure!(closed >= 2 * self.hosts, "only {closed} connections for {} hosts", self.hosts);
+            let converged = self.simulation.change_all(began_ms).await?;
+            let used = meter.read(&self.simulation)?;
+            let extra = used.above(&self.idle);
+            let cpu = [used.all_controllers(), extra.all_controllers(), extra.simulators].map(|it| it * 1e3);
+            rounds.push([millis(converged), cpu[0], cpu[1], extra.bytes / MEGABYTE, cpu[2]]);
+            progress(self.hosts, &format!("all hosts reconnected in {converged:?}"));
+            self.aftermath().await?;
+        }
+        let names = [
+            "all hosts reconnect: all are up to date, ms",
+            "all hosts reconnect: CPU of all controllers, ms",
+            "all hosts reconnect: the same above idle, ms",
+            "all hosts reconnect: traffic above idle, MB",
+            "all hosts reconnect: simulators' CPU above idle, ms",
+        ];
+        for (at, name) in names.into_iter().enumerate() {
+            rounds.sort_by(|one, other| one[at].total_cmp(&other[at]));
+            self.record(name, rounds[RECONNECTS / 2][at]);
+        }
+        Ok(())
     }
 
     /// Shows that the samples arrive. It needs a run in which a whole minute has ended.
@@ -154,7 +175,7 @@ impl Run {
         let used = meter.read(&self.simulation)?;
         self.record("leader killed: first write, ms", millis(writable));
         self.record("leader killed: all hosts are up to date, ms", millis(converged));
-        self.record("leader killed: CPU of the controllers, s", used.all_controllers());
+        self.record("leader killed: CPU of the controllers, ms", used.all_controllers() * 1e3);
         self.aftermath().await
     }
 
@@ -182,7 +203,7 @@ impl Run {
     }
 }
 
-/// One column for each size, and the ratio of the last to the first.
+/// One column for each size, and the ratio of the largest to the smallest.
 #[expect(clippy::print_stdout, reason = "figures are what it is run for")]
 fn print_table(columns: &[(usize, Figures)]) {
     let (Some((_, first)), Some((_, last))) = (columns.first(), columns.last()) else { return };

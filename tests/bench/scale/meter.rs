@@ -63,6 +63,18 @@ impl Usage {
         self.controllers.iter().sum()
     }
 
+    /// Without what would have been used in the same time at the rates of `idle`.
+    pub(super) fn above(&self, idle: &Self) -> Self {
+        let extra = |used: f64, usual: f64| used - usual * self.seconds / idle.seconds;
+        Self {
+            seconds: self.seconds,
+            controllers: std::array::from_fn(|at| extra(self.controllers[at], idle.controllers[at])),
+            simulators: extra(self.simulators, idle.simulators),
+            whole_proxy: extra(self.whole_proxy, idle.whole_proxy),
+            bytes: extra(self.bytes, idle.bytes),
+        }
+    }
+
     /// CPU time as a percentage of one core.
     pub(super) fn percent(&self, cpu_seconds: f64) -> f64 {
         100.0 * cpu_seconds / self.seconds
