@@ -3,7 +3,7 @@
 //! A controller that cannot tell the leader is of no use to its agents: their instances would be declared lost while
 //! they think all is well. It lets them go, and they find another.
 //!
-//! Elections alone disconnect nobody. They affect every controller alike, and the reconnects would add load when it hurts most.
+//! Elections that produce a leader in time disconnect nobody. They affect every controller alike, and reconnects would add load.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
