@@ -48,7 +48,9 @@ enum Error {
 pub(crate) async fn run(job: Job) {
     let mut views = job.feed.views();
     loop {
-        let (view, now) = (views.borrow_and_update().clone(), job.proposer.now());
+        // The guard must be dropped before `now` borrows the same channel.
+        let view = views.borrow_and_update().clone();
+        let now = job.proposer.now();
         let mut pause = PAUSE;
         for region in view.every_region() {
             for certificate in region.certificates().filter(|it| it.is_private() && it.is_due(now)) {
