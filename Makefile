@@ -38,9 +38,10 @@ compat: build images ## run OpenTofu and CDK against `berth dev`; needs root
 	@tests/compat/capacity.sh
 	@tests/compat/cdk.sh
 
-upgrade: build ## rolling upgrades from formats 1 and 2, while a client writes
+upgrade: build ## rolling upgrades from formats 1, 2 and 3, while a client writes
 	@tests/upgrade.sh 4e39740
 	@tests/upgrade.sh f66c109
+	@tests/upgrade.sh a98e7af6
 
 package: setup ## build the Debian package, and an archive for other Linux distributions
 	@deploy/package.sh

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Three controllers and an agent of an earlier commit are replaced one by one by those of this clone, while a client goes on
-# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; format 2 is f66c109)
+# writing:   upgrade.sh [COMMIT]   (format 1 is 4e39740, the default; format 2 is f66c109; format 3 is a98e7af6)
 # Ends with 1 when a call fails, or when something is not there afterwards.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,7 +19,7 @@ die() {
 
 build() {
     [ -x "$OLD/debug/berth-controller" ] && return
-    command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold"
+    [ "$COMMIT" = a98e7af6 ] || command -v mold >/dev/null || die "building $COMMIT needs the mold linker: apt install mold"
     rm -rf "$OLD/source"
     git worktree prune
     git worktree add --quiet --detach "$OLD/source" "$COMMIT"
@@ -54,9 +54,9 @@ agent() {
     AGENT=$!
 }
 
-# `roles before|after`. Format 1 has no IAM.
+# `roles before|after`. Format 1 has no IAM, and format 3 already enforces the policies of new roles.
 roles() {
-    [ "$COMMIT" = 4e39740 ] || "$(deploy/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
+    [ "$COMMIT" != f66c109 ] || "$(deploy/aws-clients.sh)/bin/python" tests/upgrade/roles.py "$1" "$DIR" "http://$(at 1 2)" "$NEW/berth"
 }
 
 write() {

@@ -1,11 +1,12 @@
 //! Checks that the tests of all earlier formats share.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use berth_tests::harness::binary;
+use berth_tests::harness::command::output;
 use berth_tests::harness::fleet::Fleet;
 use berth_tests::harness::wait::until;
 use serde_json::Value;
@@ -34,6 +35,9 @@ const OF_NOW: [&str; 8] = [
     "updatedAt",
 ];
 
+/// Set for the process that runs at the time of the recording.
+pub(crate) const REWOUND: &str = "BERTH_TEST_CLOCK_REWOUND";
+
 /// The name of a format's folder in `tests/fixtures`.
 pub(crate) struct Format(pub(crate) &'static str);
 
@@ -44,10 +48,45 @@ impl Format {
     pub(crate) async fn check_cli_output(&self, fleet: &Fleet) {
         until("it serves", SOON, async || fleet.api().cluster().await.map(drop)).await;
         for (name, asked) in ASKED {
-            let then: Value = serde_json::from_str(&self.text(name)).expect("the fixture is JSON");
-            let now = fleet.berth_json(asked).await.expect("the command succeeds");
-            lacks_nothing(name, &then, &now).expect("nothing is lost");
+            self.check_command(fleet, name, asked).await;
         }
+    }
+
+    /// The command still prints everything in the file `name`.
+    pub(crate) async fn check_command(&self, fleet: &Fleet, name: &str, arguments: &[&str]) {
+        self.check_json(name, &fleet.berth_json(arguments).await.expect("the command succeeds"));
+    }
+
+    /// The format's `queries.py` still prints everything in `aws.json`.
+    pub(crate) fn check_aws_responses(&self, python: &Path, fleet: &Fleet) {
+        let mut command = Command::new(python);
+        command.arg(root().join("tests/e2e").join(self.0.replace('-', "_")).join("queries.py"));
+        command.arg(self.text("recorded-at").trim()).envs([
+            ("AWS_ENDPOINT_URL", format!("http://{}", fleet.aws_address()).as_str()),
+            ("AWS_ACCESS_KEY_ID", fleet.admin_key().access_key_id.as_str()),
+            ("AWS_SECRET_ACCESS_KEY", fleet.admin_key().secret_access_key.as_str()),
+            ("AWS_DEFAULT_REGION", "us-east-1"),
+            ("AWS_CONFIG_FILE", "/nonexistent"),
+            ("NO_PROXY", "127.0.0.1"),
+            ("PYTHONDONTWRITEBYTECODE", "1"),
+        ]);
+        let printed = output(&mut command).expect("the queries succeed");
+        self.check_json("aws.json", &serde_json::from_str(&printed).expect("it prints JSON"));
+    }
+
+    /// Metrics and certificates expire, so the test and its child processes run with their clocks set back.
+    pub(crate) fn rerun_after_the_recording(&self, test: &str) {
+        let recorded_at: i64 = self.text("recorded-at").trim().parse().expect("a Unix time");
+        let mut command = Command::new("faketime");
+        command.args(["-m", "--exclude-monotonic", &format!("@{}", recorded_at + 60)]);
+        command.arg(std::env::current_exe().expect("the test binary exists"));
+        let printed = output(command.args(["--exact", test, "--nocapture"]).env(REWOUND, "1"));
+        assert!(printed.expect("the test passes").contains(" 1 passed"), "{test} did not run");
+    }
+
+    fn check_json(&self, name: &str, now: &Value) {
+        let then: Value = serde_json::from_str(&self.text(name)).expect("the fixture is JSON");
+        lacks_nothing(name, &then, now).expect("nothing is lost");
     }
 
     /// The binaries still have every flag and environment variable.
@@ -80,7 +119,7 @@ impl Format {
 }
 
 /// Every member of `then` is in `now`, with its value.
-pub(crate) fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
+fn lacks_nothing(path: &str, then: &Value, now: &Value) -> Result<()> {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
             for (name, value) in then.iter().filter(|(name, _)| !OF_NOW.contains(&name.as_str())) {

@@ -30,6 +30,7 @@ mod faults;
 mod files;
 mod format_1;
 mod format_2;
+mod format_3;
 mod formats;
 mod hooks;
 mod hosts;
