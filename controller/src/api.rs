@@ -20,7 +20,6 @@ use berth_model::plan::Policy;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
-use berth_process::net::Web;
 use berth_process::shutdown::Shutdown;
 use prometheus_client::registry::Registry;
 use tonic::service::Routes;
@@ -100,8 +99,8 @@ pub struct Parts {
     pub regions: Regions,
     /// The addresses that tasks have.
     pub addressing: Addressing,
-    /// How identity providers are asked.
-    pub web: Web,
+    /// The client for outside servers.
+    pub web: crate::web::Client,
     /// How email is sent.
     pub smtp: crate::mail::Config,
     /// The domain in which load balancers have their names.

@@ -9,11 +9,7 @@ use berth_model::access::role_name;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::Role;
-use berth_process::clock::Clock;
-use berth_process::net::Web;
-use berth_process::shutdown::Shutdown;
 pub(crate) use berth_stack::Failure;
-use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::api::auth::session::{Assumed, Claims};
@@ -21,8 +17,6 @@ use crate::api::auth::{Origin, Principal};
 use crate::api::authorization::trusts_service;
 use crate::api::handlers::{Handlers, Shared};
 use crate::api::transport::Transport;
-use crate::feed::Feed;
-use crate::proposer::Proposer;
 use crate::region::Chosen;
 
 /// Longer than a write may wait for a leader.
@@ -43,22 +37,6 @@ pub(crate) struct Caller {
     principal: Principal,
     region: Option<Region>,
 }
-
-/// What a background job of the leader has to work with.
-#[derive(Clone)]
-pub(crate) struct Job {
-    pub(crate) handlers: Handlers,
-    pub(crate) client: Client,
-    pub(crate) feed: Feed,
-    pub(crate) proposer: Proposer,
-    pub(crate) clock: Clock,
-    pub(crate) web: Web,
-    /// Cancelled when the leader's term ends.
-    pub(crate) epoch: Shutdown,
-}
-
-/// A background job with its name. Its future is dropped when the term ends.
-pub(crate) type NamedJob = (&'static str, fn(Job) -> BoxFuture<'static, ()>);
 
 // === impl Caller ===
 

@@ -28,6 +28,11 @@ pub struct Feed {
 #[derive(Debug, Default)]
 pub struct Recording(Option<broadcast::Receiver<View>>);
 
+/// One reader's position in the views. It returns only owned views: a guard of the channel that is held across a second
+/// read would deadlock with the publisher.
+#[derive(Clone, Debug)]
+pub struct Views(watch::Receiver<View>);
+
 /// One reader's place in the changes.
 #[derive(Debug)]
 pub struct Subscription {
@@ -121,8 +126,8 @@ impl Feed {
     }
 
     /// The newest view, and every one after it.
-    pub fn views(&self) -> watch::Receiver<View> {
-        self.views.clone()
+    pub fn views(&self) -> Views {
+        Views(self.views.clone())
     }
 
     /// The revision of the newest view.
@@ -132,9 +137,7 @@ impl Feed {
 
     /// The first view from now on that has this revision or a newer one. The caller sets the deadline.
     pub async fn wait_for_revision(&self, revision: Revision) -> Result<View, Ended> {
-        let mut views = self.views.clone();
-        let view = views.wait_for(|view| view.revision() >= revision).await;
-        view.map(|view| Arc::clone(&view)).map_err(|_closed| Ended)
+        self.views().wait_for(|view| view.revision() >= revision).await
     }
 
     /// The newest view, and every change that is not in it. Changes that are in it already may follow first.
@@ -147,6 +150,38 @@ impl Feed {
     /// Starts to record views.
     pub fn record(&self) -> Recording {
         Recording(self.recorded.upgrade().map(|recorded| recorded.subscribe()))
+    }
+}
+
+// === impl Views ===
+
+impl From<watch::Receiver<View>> for Views {
+    fn from(receiver: watch::Receiver<View>) -> Self {
+        Self(receiver)
+    }
+}
+
+impl Views {
+    /// The newest view, which then counts as seen.
+    pub fn latest(&mut self) -> View {
+        Arc::clone(&self.0.borrow_and_update())
+    }
+
+    /// Waits for a view that has not been seen. Cancel-safe.
+    pub async fn changed(&mut self) -> Result<(), Ended> {
+        self.0.changed().await.map_err(|_closed| Ended)
+    }
+
+    /// The first view, starting with the newest, that meets the condition. Cancel-safe.
+    pub async fn wait_for(&mut self, mut condition: impl FnMut(&View) -> bool) -> Result<View, Ended> {
+        loop {
+            let view = self.latest();
+            if condition(&view) {
+                return Ok(view);
+            }
+            drop(view);
+            self.changed().await?;
+        }
     }
 }
 
@@ -256,6 +291,18 @@ mod tests {
         assert_eq!(tokio::join!(waited, published).0, Ok(9));
         let never = tokio::time::timeout(Duration::from_secs(60), feed.wait_for_revision(10)).await;
         assert!(never.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_reader_holds_no_lock_while_it_examines_a_view() {
+        let (publisher, feed) = channel();
+        let mut views = feed.views();
+        let found = views.wait_for(|seen| {
+            // Under a guard of the channel, this would never return.
+            publisher.replace(view(seen.revision() + 1));
+            seen.revision() == 2
+        });
+        assert_eq!(found.await.map(|view| view.revision()), Ok(2));
     }
 
     #[tokio::test]

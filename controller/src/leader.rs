@@ -1,26 +1,22 @@
-//! What happens only on the leader, for as long as it leads.
+//! Runs the reconcilers and jobs of all services for as long as this controller leads.
 //!
-//! An epoch begins once this controller has applied everything that earlier leaders committed, so that no planner looks
-//! at less than its predecessor did. It ends with the leadership; everything in it is dropped, because nothing in it
-//! is worth keeping.
+//! An epoch begins once this controller has applied everything that earlier leaders committed, so that no planner sees less than
+//! its predecessor did. It ends with the leadership, and everything in it is dropped.
 
+use std::convert::Infallible;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_process::net::Web;
+use berth_process::reconcile::Status;
 use berth_process::shutdown::{OnError, Shutdown};
-use tokio::sync::watch;
+use parking_lot::Mutex;
 
-use crate::api::handlers::Handlers;
-use crate::client::{Client, Job};
 use crate::feed::{Ended, Event, Feed};
+use crate::job::Job;
 use crate::raft::Consensus;
 use crate::reconcile::{Context, Reconcilers};
 use crate::services;
-use crate::services::acm::acme::Issuer;
-use crate::services::cloudwatch::alarm_action;
-use crate::services::ecs::webhook;
-use crate::services::{autoscaling, ecr, host, volume};
 
 /// How long an epoch's tasks may take to end. They hold nothing, so they only have to notice.
 const END_OF_EPOCH: Duration = Duration::from_secs(5);
@@ -28,19 +24,15 @@ const END_OF_EPOCH: Duration = Duration::from_secs(5);
 /// How soon to try again when the read round that begins an epoch fails.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The reconcilers that run here now, if this controller leads.
-pub type Current = Arc<watch::Sender<Option<Reconcilers>>>;
-
-/// The background jobs of services.
-pub(crate) type Workers =
-    (volume::Worker, host::Worker, ecr::Worker, autoscaling::Worker, (Handlers, Client));
+/// The reconcilers and jobs that run here now, if this controller leads. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Current(Arc<Mutex<Option<Reconcilers>>>);
 
 /// Leads whenever it is this controller's turn, until the consensus ends.
 pub(crate) async fn run(
     consensus: Consensus,
-    context: Context,
+    (context, job): (Context, Job),
     begin: impl Fn() + Send + Sync,
-    (web, issuer, (volumes, keys, images, machines, (handlers, client))): (Web, Option<Issuer>, Workers),
     current: Current,
     shutdown: Shutdown,
 ) {
@@ -57,34 +49,12 @@ pub(crate) async fn run(
         begin();
         tracing::info!(term, controller = %consensus.id(), "leader epoch started");
         let epoch = shutdown.child();
-        let reconcilers = Reconcilers::start(services::reconcilers(), &context, &epoch);
-        current.send_replace(Some(reconcilers.clone()));
-        let feed = consensus.feed().clone();
-        let webhooks = webhook::run(feed.clone(), context.proposer.clone(), web.clone(), epoch.clone());
-        epoch.spawn("webhooks", OnError::Shutdown, webhooks);
-        let (proposer, clock) = (context.proposer.clone(), consensus.clock().clone());
-        let telling = alarm_action::run(feed.clone(), proposer, web.clone(), clock, epoch.clone());
-        epoch.spawn("alarm actions", OnError::Shutdown, telling);
-        if let Some(issuer) = issuer.clone() {
-            let issuing = issuer.run(feed.clone(), context.proposer.clone(), epoch.clone());
-            epoch.spawn("certificates", OnError::Shutdown, issuing);
-        }
-        epoch.spawn("volumes", OnError::Shutdown, volumes.clone().run(epoch.clone()));
-        epoch.spawn("key rotation", OnError::Shutdown, keys.clone().run(epoch.clone()));
-        epoch.spawn("image garbage collection", OnError::Shutdown, images.clone().collect(epoch.clone()));
-        epoch.spawn("machine drivers", OnError::Shutdown, machines.clone().run(epoch.clone()));
-        start_jobs(&Job {
-            handlers: handlers.clone(),
-            client: client.clone(),
-            feed: feed.clone(),
-            proposer: context.proposer.clone(),
-            clock: consensus.clock().clone(),
-            web: web.clone(),
-            epoch: epoch.clone(),
-        });
-        epoch.spawn("wake-ups", OnError::Shutdown, wake(feed, reconcilers, epoch.clone()));
+        let planners = services::reconcilers().map(|start| start(&context, &epoch));
+        let running = Reconcilers::new(planners.chain(services::jobs().map(|start| start(&job, &epoch))));
+        *current.0.lock() = Some(running.clone());
+        epoch.spawn("wake-ups", OnError::Shutdown, wake(consensus.feed().clone(), running, epoch.clone()));
         let over = leadership.wait_for(|now| !now.is_leader || now.term != term).await.is_err();
-        current.send_replace(None);
+        *current.0.lock() = None;
         tracing::info!(term, controller = %consensus.id(), "leader epoch ended");
         if let Err(error) = epoch.drain(END_OF_EPOCH).await {
             tracing::error!(%error, "reconcilers of an earlier term have not stopped");
@@ -95,28 +65,36 @@ pub(crate) async fn run(
     }
 }
 
-fn start_jobs(job: &Job) {
-    for (name, run) in services::JOBS {
-        let (token, work) = (job.epoch.token().clone(), run(job.clone()));
-        job.epoch.spawn(name, OnError::Shutdown, async move {
-            token.run_until_cancelled(work).await;
-            Ok::<_, std::convert::Infallible>(())
-        });
+// === impl Current ===
+
+impl Current {
+    /// `None` when this controller does not lead.
+    pub(crate) fn statuses(&self) -> Option<Vec<Status>> {
+        let running = self.0.lock().clone();
+        running.as_ref().map(Reconcilers::statuses)
     }
 }
 
-async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(), std::convert::Infallible> {
-    let (_view, mut changes) = feed.subscribe();
+async fn wake(feed: Feed, reconcilers: Reconcilers, epoch: Shutdown) -> Result<(), Infallible> {
+    let (mut views, mut changes) = (feed.views(), feed.subscribe().1);
     // What happened between the start of the rows and this subscription.
     reconcilers.wake_all();
+    reconcilers.view_changed();
     loop {
         tokio::select! {
             biased;
             // Cancel-safe: the token stays cancelled.
             () = epoch.token().cancelled() => return Ok(()),
+            // Cancel-safe: a view that was not returned stays unseen.
+            Ok(()) = views.changed() => reconcilers.view_changed(),
             // Cancel-safe: an event that was not returned stays in the ring.
             event = changes.next() => match event {
-                Ok(Event::Changed(changes)) => reconcilers.wake(&feed.view(), &changes),
+                Ok(Event::Changed(changes)) => {
+                    if catch_unwind(AssertUnwindSafe(|| reconcilers.wake(&feed.view(), &changes))).is_err() {
+                        tracing::error!(revision = changes.revision, "waking the reconcilers panicked; waking all keys");
+                        reconcilers.wake_all();
+                    }
+                }
                 Ok(Event::Missed { .. }) => reconcilers.wake_all(),
                 Err(Ended) => return Ok(()),
             }

@@ -185,8 +185,17 @@ pub const ACME_CONCURRENCY: usize = 16;
 /// How long one ACME order may take in total; then it fails and is retried.
 pub const ACME_ORDER_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The longest `Retry-After` of an ACME server that is obeyed; a longer one counts as this.
-pub const ACME_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The longest `Retry-After` that is obeyed; a longer one counts as this.
+pub const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The same for the signing keys of identity providers, without which nobody can log in.
+pub const WEB_DEFERRAL: Duration = Duration::from_secs(600);
+
+/// URLs of such keys whose `Retry-After` is remembered; others are retried at their usual interval.
+pub const WEB_DEFERRED_URLS: usize = 1_000;
+
+/// Deployment hooks that are called at a time; the others wait.
+pub const HOOK_CALLS: usize = 256;
 
 /// Characters of a certificate's failure reason that are stored; the rest is cut off.
 pub const ACME_REASON_CHARS: usize = 1_000;

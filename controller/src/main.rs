@@ -59,6 +59,7 @@ async fn serve(config: &Config) -> anyhow::Result<ExitCode> {
         listen,
         connector: Connector::tcp(Some(identity.trusted_ca_pem())),
         certificate: Some(certificate),
+        web: None,
         storage: Storage::Directory(config.data_dir.clone()),
         clock: Clock::system(),
         entropy: Entropy::system(),

@@ -3,7 +3,7 @@
 //! A round takes the newest view, asks the planner, proposes what it answers, and waits until that is applied; the
 //! next round sees it. Nothing here knows why a key was woken.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,18 +19,12 @@ use berth_process::entropy::Entropy;
 use berth_process::reconcile::{Handle, Outcome, Row, Status};
 use berth_process::shutdown::Shutdown;
 use futures::future::join_all;
-use tokio::sync::watch;
+use parking_lot::Mutex;
 
+use crate::compute;
 use crate::feed::Changes;
 use crate::proposer::{ProposeError, Proposer};
 use crate::store::metrics::OfRegion;
-
-/// Reconcilers that evaluate users' queries over metrics on disk. They plan on a blocking thread, so that many or slow
-/// queries cannot delay Raft.
-const READ_METRICS: [&str; 3] = ["alarm", "autoscaling", "group-scaling"];
-
-/// Reconcilers that may look at all tasks in a round. They plan on a blocking thread too.
-const READ_ALL_TASKS: [&str; 3] = ["capacity", "rebalance", "traffic"];
 
 /// How soon to look again after a proposal that did not get through.
 const RETRY: Duration = Duration::from_millis(200);
@@ -94,13 +88,16 @@ pub(crate) struct Everything;
 /// The running reconcilers of a service. Each also runs at its own interval, so wake-ups are optional.
 pub(crate) trait Group: std::fmt::Debug + Send + Sync {
     /// The latest status of each reconciler.
-    fn statuses(&self) -> Vec<watch::Receiver<Status>>;
+    fn statuses(&self) -> Vec<Status>;
 
     /// Wakes the keys that a change in this region affects.
     fn wake(&self, _view: &State, _change: &Change) {}
 
     /// Wakes all keys, because changes were missed.
     fn wake_all(&self) {}
+
+    /// Notes that there is a new view. Many commands produce no [`Change`].
+    fn view_changed(&self) {}
 }
 
 /// Starts the reconcilers of a service.
@@ -113,9 +110,13 @@ pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 // === impl Reconcilers ===
 
 impl Reconcilers {
-    /// Starts every group in the scope of `shutdown`.
-    pub(crate) fn start(groups: impl Iterator<Item = Start>, context: &Context, shutdown: &Shutdown) -> Self {
-        Self(groups.map(|start| start(context, shutdown)).collect())
+    pub(crate) fn new(groups: impl Iterator<Item = Box<dyn Group>>) -> Self {
+        Self(groups.collect())
+    }
+
+    /// Notes that there is a new view.
+    pub fn view_changed(&self) {
+        self.0.iter().for_each(|group| group.view_changed());
     }
 
     /// Wakes the keys that these changes affect.
@@ -132,14 +133,14 @@ impl Reconcilers {
     }
 
     /// The latest status of each reconciler.
-    pub fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    pub fn statuses(&self) -> Vec<Status> {
         self.0.iter().flat_map(|group| group.statuses()).collect()
     }
 }
 
 /// A reconciler that runs only at its interval.
 impl<K: berth_process::reconcile::Key> Group for Handle<K> {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.status()]
     }
 }
@@ -176,32 +177,38 @@ pub(crate) fn row<K: berth_process::reconcile::Key>(
         keys(state).into_iter().map(move |key| At { region: region.clone(), key })
     };
     let keys = move || view().every_region().flat_map(&of_region).collect();
-    Row::new(name, resync, keys, move |key| round(name, context.clone(), key, plan))
+    let planning = Arc::default();
+    Row::new(name, resync, keys, move |key| round(context.clone(), Arc::clone(&planning), key, plan))
+}
+
+/// Marks a key while its planner runs. A planner that hangs cannot be cancelled, so the mark outlives the round, and keeps
+/// retries from taking more threads.
+struct Planning<K: Ord>(Arc<Mutex<BTreeSet<K>>>, K);
+
+impl<K: Ord> Drop for Planning<K> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
 }
 
 /// One round of one key.
 async fn round<K: berth_process::reconcile::Key>(
-    name: &'static str,
     context: Context,
+    planning: Arc<Mutex<BTreeSet<At<K>>>>,
     key: At<K>,
     plan: fn(&Context, &State, &K, Timestamp) -> Plan,
 ) -> Outcome {
-    // Most rounds never wait, and a new leader has thousands to run. They must not keep a thread from Raft.
-    tokio::task::coop::consume_budget().await;
-    let now = context.proposer.now();
-    let view = (context.view)().in_region(key.region.as_ref());
-    let plan = if READ_METRICS.contains(&name) || READ_ALL_TASKS.contains(&name) {
-        let (context, view, key) = (context.clone(), view.clone(), key.key.clone());
-        let planned = tokio::task::spawn_blocking(move || plan(&context, &view, &key, now)).await;
-        match planned.map_err(tokio::task::JoinError::try_into_panic) {
-            Ok(plan) => plan,
-            // The driver quarantines the key.
-            Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            Err(Err(cancelled)) => return Outcome::quiescent(cancelled.to_string()),
-        }
-    } else {
-        plan(&context, &view, &key.key, now)
-    };
+    if !planning.lock().insert(key.clone()) {
+        return Outcome::failed("the planner of an earlier round has not returned");
+    }
+    let (mark, shared) = (Planning(planning, key.clone()), context.clone());
+    let (plan, view, now) = compute::run(move || {
+        // Read after the wait for a thread, so that the plan is for the newest state.
+        let (mark, now) = (mark, shared.proposer.now());
+        let view = (shared.view)().in_region(mark.1.region.as_ref());
+        (plan(&shared, &view, &mark.1.key, now), view, now)
+    })
+    .await;
     let next_wake = plan.next_wake.map(|at| at.since(now));
     let reason = plan.notes.join("; ");
     if plan.commands.is_empty() {
@@ -212,9 +219,9 @@ async fn round<K: berth_process::reconcile::Key>(
     let planned = plan.commands.into_iter().map(|command| view.addressed(command)).collect();
     drop(view);
     match carry_out(&context.proposer, planned).await {
-        Carried::Applied => Outcome { next_wake: None, ..Outcome::acted(commands, reason) },
-        Carried::Unchanged => Outcome { next_wake, quiescent: true, commands, reason },
-        Carried::Failed(error) => Outcome::acted(commands, error).wake_in(RETRY),
+        Carried::Applied => Outcome::acted(commands, reason),
+        Carried::Unchanged => Outcome { next_wake, ..Outcome::done(commands, reason) },
+        Carried::Failed(error) => Outcome { commands, ..Outcome::failed(error).wake_in(RETRY) },
     }
 }
 

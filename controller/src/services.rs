@@ -7,14 +7,14 @@ use tonic::service::Routes;
 use self::definition::{AwsService, Definition};
 use crate::api::Api;
 use crate::api::authorization::Operations;
-use crate::client::NamedJob;
+use crate::job;
 use crate::reconcile::Start;
 
 pub mod acm;
 mod admin;
 mod application_autoscaling;
 mod audit;
-pub(crate) mod autoscaling;
+mod autoscaling;
 mod capacity;
 mod cloudformation;
 mod cloudtrail;
@@ -41,7 +41,7 @@ mod sns;
 mod ssm;
 mod sts;
 mod task_endpoint;
-pub(crate) mod volume;
+mod volume;
 
 /// Every service. `ListReconcilers` returns their reconcilers in this order.
 pub(crate) static ALL: &[&Definition] = &[
@@ -78,14 +78,6 @@ pub(crate) static ALL: &[&Definition] = &[
     &volume::definition::SERVICE,
 ];
 
-/// The background jobs of the leader that call the API.
-pub(crate) static JOBS: &[NamedJob] = &[
-    ("event router", |job| Box::pin(events::router::run(job))),
-    ("event dispatcher", |job| Box::pin(events::dispatcher::run(job))),
-    ("stacks", |job| Box::pin(cloudformation::run(job))),
-    ("private CA", |job| Box::pin(acm::private_ca::run(job))),
-];
-
 /// The routes of all services and of `others` (agent sessions, peers), behind the middleware of `api`.
 pub fn routes(api: &Api, others: Routes) -> Routes {
     let routes = ALL.iter().fold(others, |routes, service| (service.routes)(routes, api.handlers()));
@@ -117,6 +109,11 @@ pub(crate) fn aws() -> impl Iterator<Item = &'static AwsService> {
 /// The reconcilers of all services.
 pub(crate) fn reconcilers() -> impl Iterator<Item = Start> {
     ALL.iter().flat_map(|service| service.reconcilers).copied()
+}
+
+/// The background jobs of all services.
+pub(crate) fn jobs() -> impl Iterator<Item = job::Start> {
+    ALL.iter().flat_map(|service| service.jobs).copied()
 }
 
 /// Whether a path, `/package.Service/Method`, belongs to a throttled service.

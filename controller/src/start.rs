@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_process::clock::Clock;
@@ -25,7 +26,7 @@ use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;
 use crate::turns::PacedListener;
-use crate::{api, backup, wiring};
+use crate::{api, backup, web, wiring};
 
 mod assembled;
 mod audit;
@@ -56,6 +57,8 @@ pub struct Environment<L> {
     pub certificate: Option<tls::Certificate>,
     /// Where the log, the vote and snapshots are kept.
     pub storage: Storage,
+    /// Carries requests to outside servers. `None` is the network.
+    pub web: Option<Arc<dyn web::Transport>>,
     /// The wall clock.
     pub clock: Clock,
     /// Where random numbers come from.
@@ -135,7 +138,7 @@ pub async fn run<L: Listen>(
     identity: &ClusterIdentity,
     environment: Environment<L>,
 ) -> Result<(), Error> {
-    let Environment { listen, connector, certificate, storage, clock, entropy, shutdown } = environment;
+    let Environment { listen, connector, certificate, storage, web, clock, entropy, shutdown } = environment;
     let address = local_address(&listen, "--listen")?;
     let advertise = if config.advertise.is_empty() { address.clone() } else { config.advertise.clone() };
     let ops_listen =
@@ -178,7 +181,7 @@ pub async fn run<L: Listen>(
         config,
         identity,
         &consensus,
-        (clock.clone(), entropy.clone()),
+        (clock.clone(), entropy.clone(), web),
         (archive, &audit, metrics, blobs.clone(), as_others_see(&aws_address, &advertise)),
         &shutdown,
         &mut registry,

@@ -15,7 +15,6 @@ use std::time::Duration;
 use berth_model::iam::access_key::Role;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
-use berth_process::net::Web;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::traffic::v1 as pb;
 use berth_proto::traffic::v1::proxies_server::Proxies as ProxiesService;
@@ -86,7 +85,7 @@ impl Proxies {
     pub fn new(
         consensus: Consensus,
         identity: &ClusterIdentity,
-        (archive, web): (Arc<dyn LogArchive>, Web),
+        (archive, web): (Arc<dyn LogArchive>, crate::web::Client),
         turns: Turns,
         entropy: Entropy,
         shutdown: Shutdown,

@@ -1,26 +1,66 @@
-//! One request to a server of others, and its answer, which has an end.
+//! The HTTP client for everything that a controller sends to outside servers.
+//!
+//! It obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, except for loopback addresses. It follows no redirects and repeats no
+//! request. Its errors never contain the URL, which may hold a secret.
 
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_smithy_types::date_time::{DateTime, Format};
+use berth_process::clock::Clock;
 use berth_process::net::Web;
-use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Bytes;
-use hyper_util::rt::TokioIo;
+use berth_process::telemetry::chain;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
+use parking_lot::Mutex;
+use reqwest::Url;
+use tokio::time::Instant;
 
-use crate::limits::{WEB_ANSWER_BYTES, WEB_TIMEOUT};
+use crate::limits::{
+    LONGEST_RETRY_AFTER, WEB_ANSWER_BYTES, WEB_DEFERRAL, WEB_DEFERRED_URLS, WEB_TIMEOUT, WEBHOOK_TIMEOUT,
+};
 
-/// Why a URL could not be asked.
+/// The header with which a receiver can drop a repeated delivery.
+pub(crate) const DELIVERY_ID: HeaderName = HeaderName::from_static("berth-delivery-id");
+
+/// Carries requests in place of the network, in a simulation.
+pub trait Transport: Send + Sync + std::fmt::Debug {
+    /// Sends one request. The client applies its timeout and its size limit.
+    fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, io::Result<Response<Bytes>>>;
+}
+
+/// See the module. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Client {
+    tls: Web,
+    proxied: reqwest::Client,
+    direct: reqwest::Client,
+    transport: Option<Arc<dyn Transport>>,
+    /// The host's own, because dates in responses are not cluster time.
+    clock: Clock,
+    /// The URLs that [`Self::get`] does not request again yet.
+    deferred: Arc<Mutex<BTreeMap<String, Instant>>>,
+}
+
+/// Why a request got no usable response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("it is not an http or https URL with a host")]
     Url,
     #[error("cannot connect")]
-    Connect(#[source] std::io::Error),
+    Connect(#[source] io::Error),
     #[error("the connection was lost")]
-    Http(#[from] hyper::Error),
-    #[error("cannot read the response: {0}")]
-    Body(String),
-    #[error("no response within {WEB_TIMEOUT:?}")]
-    Timeout,
+    Lost(#[source] io::Error),
+    #[error("the response is larger than {WEB_ANSWER_BYTES} bytes")]
+    TooLarge,
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("the server's Retry-After ends in {0} s")]
+    Deferred(u64),
 }
 
 /// What becomes of the body of a response.
@@ -32,59 +72,161 @@ pub(crate) enum Body {
     Ignored,
 }
 
-/// Gets what is at a URL, or, with a body in JSON, posts it there.
-pub(crate) async fn ask(web: &Web, url: &str, body: Option<String>) -> Result<(StatusCode, Bytes), Error> {
-    let request = match &body {
-        None => Request::get(url),
-        Some(_) => Request::post(url).header(header::CONTENT_TYPE, "application/json"),
-    };
-    let request = request.body(Bytes::from(body.unwrap_or_default())).map_err(|_| Error::Url)?;
-    let answer = exchange(web, request).await?;
-    Ok((answer.status(), answer.into_body()))
+/// How long the server asked not to be called again, at most [`LONGEST_RETRY_AFTER`].
+pub(crate) fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
+    response.extensions().get::<RetryAfter>().map(|it| it.0)
 }
 
-/// Sends a request to the server that it names, and gives the answer.
-pub(crate) async fn exchange(web: &Web, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-    tokio::time::timeout(WEB_TIMEOUT, send(web, request, Body::Read))
-        .await
-        .map_err(|_elapsed| Error::Timeout)?
+/// A POST with a JSON body.
+pub(crate) fn post_json(url: &str, body: String) -> Result<Request<Bytes>, Error> {
+    let request = Request::post(url).header(header::CONTENT_TYPE, "application/json");
+    request.body(body.into()).map_err(|_| Error::Url)
 }
 
-/// As [`exchange`], without a timeout.
-pub(crate) async fn send(web: &Web, request: Request<Bytes>, wanted: Body) -> Result<Response<Bytes>, Error> {
-    let (mut head, body) = request.into_parts();
-    let uri = std::mem::take(&mut head.uri);
-    let host = uri.host().ok_or(Error::Url)?;
-    let stream = match uri.scheme_str() {
-        Some("http") => web.open(host, uri.port_u16().unwrap_or(80)).await,
-        Some("https") => web.open_tls(host, uri.port_u16().unwrap_or(443)).await,
-        _ => return Err(Error::Url),
-    };
-    let stream = stream.map_err(Error::Connect)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    head.uri = uri.path_and_query().map_or("/", |path| path.as_str()).parse().map_err(|_| Error::Url)?;
-    let authority = uri.authority().map_or(host, |authority| authority.as_str());
-    head.headers.insert(header::HOST, HeaderValue::from_str(authority).map_err(|_| Error::Url)?);
-    head.headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static("berth"));
-    let exchange = async {
-        let response = sender.send_request(Request::from_parts(head, Full::new(body))).await?;
-        let (head, body) = response.into_parts();
-        if wanted == Body::Ignored {
-            return Ok(Response::from_parts(head, Bytes::new()));
+// === impl Client ===
+
+impl Client {
+    /// A client that trusts the CAs of `tls`. With a `transport`, it does not use the network.
+    pub fn new(tls: Web, clock: Clock, transport: Option<Arc<dyn Transport>>) -> io::Result<Self> {
+        // Without idle connections, no request is sent on one that the server has just closed.
+        let strict = || builder(&tls).redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
+        let proxied = strict().build().map_err(io::Error::other)?;
+        let direct = strict().no_proxy().build().map_err(io::Error::other)?;
+        Ok(Self { tls, proxied, direct, transport, clock, deferred: Arc::default() })
+    }
+
+    /// The same trust and proxy settings, for downloads that follow redirects and stream their bodies.
+    pub(crate) fn builder(&self) -> reqwest::ClientBuilder {
+        builder(&self.tls)
+    }
+
+    /// Fetches a document. After a failure with `Retry-After`, it fails without a request until that time has passed.
+    pub(crate) async fn get(&self, url: &str) -> Result<(StatusCode, Bytes), Error> {
+        let until = self.deferred.lock().get(url).copied();
+        if let Some(left) = until.map(|until| until - Instant::now()).filter(|left| !left.is_zero()) {
+            return Err(Error::Deferred(left.as_secs() + 1));
         }
-        let body = Limited::new(body, WEB_ANSWER_BYTES).collect().await;
-        let body = body.map_err(|error| Error::Body(error.to_string()))?.to_bytes();
-        Ok(Response::from_parts(head, body))
-    };
-    tokio::pin!(connection, exchange);
-    tokio::select! {
-        biased;
-        // Cancel-safe: the exchange is over when it is done.
-        answer = &mut exchange => answer,
-        // Cancel-safe: a connection that ends first may have left its answer to the exchange.
-        ended = &mut connection => {
-            ended?;
-            exchange.await
+        let request = Request::get(url).body(Bytes::new()).map_err(|_| Error::Url)?;
+        let response = self.send(request, Body::Read, WEB_TIMEOUT).await?;
+        if let Some(delay) = retry_after(&response).filter(|_| !response.status().is_success()) {
+            let (mut deferred, now) = (self.deferred.lock(), Instant::now());
+            deferred.retain(|_, until| now < *until);
+            if deferred.len() < WEB_DEFERRED_URLS {
+                deferred.insert(url.to_owned(), now + delay.min(WEB_DEFERRAL));
+            }
+        }
+        Ok((response.status(), response.into_body()))
+    }
+
+    /// Posts a notification in JSON. An error comes with the time before which the server wants no retry.
+    pub(crate) async fn notify(&self, url: &str, body: String, id: &str) -> Result<(), (String, Duration)> {
+        let sent = async {
+            let mut request = post_json(url, body)?;
+            request.headers_mut().extend(id.parse().ok().map(|id| (DELIVERY_ID, id)));
+            self.send(request, Body::Ignored, WEBHOOK_TIMEOUT).await
+        };
+        let response = sent.await.map_err(|error| (chain(&error).to_string(), Duration::ZERO))?;
+        match response.status() {
+            status if status.is_success() => Ok(()),
+            status => {
+                Err((format!("it responded with {status}"), retry_after(&response).unwrap_or_default()))
+            }
         }
     }
+
+    /// Sends one request. A caller that retries must wait for [`retry_after`].
+    pub(crate) async fn send(
+        &self,
+        request: Request<Bytes>,
+        body: Body,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, Error> {
+        let url = Url::parse(&request.uri().to_string()).ok();
+        let url = url.filter(|url| matches!(url.scheme(), "http" | "https")).ok_or(Error::Url)?;
+        let sending: BoxFuture<'_, _> = match &self.transport {
+            None => Box::pin(self.over_network(url, request, body)),
+            Some(transport) => Box::pin(async move {
+                let response = transport.send(request).await.map_err(Error::Connect)?;
+                match body {
+                    Body::Ignored => Ok(response.map(|_| Bytes::new())),
+                    Body::Read if response.body().len() > WEB_ANSWER_BYTES => Err(Error::TooLarge),
+                    Body::Read => Ok(response),
+                }
+            }),
+        };
+        let mut response =
+            tokio::time::timeout(timeout, sending).await.map_err(|_| Error::Timeout(timeout))??;
+        if let Some(delay) = parse_retry_after(response.headers(), self.clock.unix_ms()) {
+            response.extensions_mut().insert(RetryAfter(delay));
+        }
+        Ok(response)
+    }
+
+    async fn over_network(
+        &self,
+        url: Url,
+        request: Request<Bytes>,
+        wanted: Body,
+    ) -> Result<Response<Bytes>, Error> {
+        let client = if is_loopback(&url) { &self.direct } else { &self.proxied };
+        let (head, body) = request.into_parts();
+        let mut received = client.request(head.method, url).headers(head.headers).body(body).send().await?;
+        let mut body = Vec::new();
+        while wanted == Body::Read
+            && let Some(chunk) = received.chunk().await?
+        {
+            if body.len() + chunk.len() > WEB_ANSWER_BYTES {
+                return Err(Error::TooLarge);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let mut response = Response::new(body.into());
+        *response.status_mut() = received.status();
+        *response.headers_mut() = std::mem::take(received.headers_mut());
+        Ok(response)
+    }
 }
+
+impl From<reqwest::Error> for Error {
+    fn from(error: reqwest::Error) -> Self {
+        if error.is_builder() {
+            return Self::Url;
+        }
+        // The outer errors repeat the URL, and say little else.
+        let causes = std::iter::successors(std::error::Error::source(&error), |cause| cause.source());
+        let cause =
+            io::Error::other(causes.last().map_or_else(|| "no cause is known".into(), ToString::to_string));
+        if error.is_connect() { Self::Connect(cause) } else { Self::Lost(cause) }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct RetryAfter(Duration);
+
+fn builder(tls: &Web) -> reqwest::ClientBuilder {
+    reqwest::Client::builder()
+        .tls_backend_preconfigured(tls.tls_config())
+        .user_agent(concat!("berth/", env!("CARGO_PKG_VERSION")))
+}
+
+/// A proxy on another machine cannot reach this one's loopback interface.
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// `Retry-After` is a number of seconds or a date. Source: RFC 9110, section 10.2.3.
+fn parse_retry_after(headers: &HeaderMap, now_unix_ms: i64) -> Option<Duration> {
+    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
+    let delay = match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => {
+            let then = DateTime::from_str(text, Format::HttpDate).ok()?.to_millis().ok()?;
+            Duration::from_millis(u64::try_from(then.saturating_sub(now_unix_ms)).unwrap_or(0))
+        }
+    };
+    Some(delay.min(LONGEST_RETRY_AFTER))
+}
+
+#[cfg(test)]
+mod tests;

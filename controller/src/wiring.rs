@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use berth_model::command::{Command, Outcome};
 use berth_model::core::id::{InstanceId, Revision};
-use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::entropy::Entropy;
-use berth_process::reconcile::Status as ReconcilerStatus;
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
@@ -16,7 +14,7 @@ use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tonic::{Code, Status, async_trait};
 
 use crate::api;
@@ -25,8 +23,7 @@ use crate::api::dependencies::RemoveError;
 use crate::conduit::{self, Outputs};
 use crate::config::Config;
 use crate::error::Unavailable;
-use crate::feed::Recording;
-use crate::leader::Current;
+use crate::feed::{Recording, Views};
 use crate::limits::CONDUIT_CHUNKS_IN_FLIGHT;
 use crate::line::Line;
 use crate::proposer::Proposer;
@@ -43,9 +40,11 @@ use crate::store::metrics::{MetricStore, OfRegion};
 use crate::traffic::Heard;
 
 mod conduits;
+mod reconcilers;
 mod usage;
 
 pub(crate) use conduits::Ways;
+pub(crate) use reconcilers::Reconciling;
 
 /// How long another controller may take to say whether it has an agent's session.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,14 +59,6 @@ pub(crate) struct Store {
 
 /// Who the controllers are.
 pub(crate) struct Members(pub(crate) Consensus);
-
-/// What the reconcilers do, here or on the leader.
-pub(crate) struct Reconciling {
-    /// Those that run here, if this controller leads.
-    pub(crate) current: Current,
-    /// To reach the leader otherwise.
-    pub(crate) consensus: Consensus,
-}
 
 /// What other controllers ask of this one beyond consensus.
 pub(crate) struct PeerDoor {
@@ -117,7 +108,7 @@ pub(crate) struct Usages {
 
 #[async_trait]
 impl api::Consensus for Store {
-    fn views(&self) -> watch::Receiver<View> {
+    fn views(&self) -> Views {
         self.consensus.feed().views()
     }
 
@@ -193,59 +184,6 @@ impl api::Membership for Members {
             Code::FailedPrecondition => RemoveError::Refused(status.message().to_owned()),
             _ => RemoveError::Unavailable(unavailable(status.message())),
         })
-    }
-}
-
-// === impl Reconciling ===
-
-impl Reconciling {
-    /// What the reconcilers here last did; none when this controller does not lead.
-    fn here(&self) -> Option<Vec<admin::Reconciler>> {
-        let current = self.current.borrow();
-        current
-            .as_ref()
-            .map(|running| running.statuses().iter().map(|status| self.render(&status.borrow())).collect())
-    }
-
-    fn render(&self, status: &ReconcilerStatus) -> admin::Reconciler {
-        let last = status.last.as_ref();
-        let ended_ms = last.map(|round| {
-            self.consensus.clock().unix_ms()
-                - i64::try_from(round.ended.elapsed().as_millis()).unwrap_or(i64::MAX)
-        });
-        admin::Reconciler {
-            name: status.name.to_owned(),
-            rounds: status.rounds,
-            commands: status.commands,
-            last_key: last.map(|round| round.key.clone()).unwrap_or_default(),
-            last_reason: last.map(|round| round.reason.clone()).unwrap_or_default(),
-            last_run_at: ended_ms.map(|ms| Timestamp::from_unix_ms(ms).to_message()),
-            last_duration_us: last
-                .map_or(0, |round| u64::try_from(round.duration.as_micros()).unwrap_or(u64::MAX)),
-            queued: u32::try_from(status.queue_length).unwrap_or(u32::MAX),
-            restless_keys: status.restless.clone(),
-            quarantined_keys: status.quarantined.clone(),
-        }
-    }
-}
-
-#[async_trait]
-impl api::Reconcilers for Reconciling {
-    async fn reconcilers(&self) -> Result<Vec<admin::Reconciler>, Unavailable> {
-        if let Some(reconcilers) = self.here() {
-            return Ok(reconcilers);
-        }
-        let leader = self.consensus.leadership().borrow().leader.clone();
-        let leader = leader.ok_or_else(|| Unavailable("there is no leader".into()))?;
-        let mut leader = self.consensus.peer_at(&leader.address);
-        let answer =
-            tokio::time::timeout(PEER_TIMEOUT, leader.list_reconcilers(admin::ListReconcilersRequest {}))
-                .await;
-        match answer {
-            Ok(Ok(answer)) => Ok(answer.into_inner().reconcilers),
-            Ok(Err(status)) => Err(Unavailable(status.message().to_owned())),
-            Err(_elapsed) => Err(Unavailable("the leader is not responding".into())),
-        }
     }
 }
 

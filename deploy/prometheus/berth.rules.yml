@@ -15,6 +15,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} controllers are unreachable from the leader."
+      - alert: BerthKeyIsQuarantined
+        expr: max by (reconciler) (berth_reconciler_quarantined_keys) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.reconciler }} reconciler panics or hangs on {{ $value }} keys.
+          description: "`berth reconciler list` shows the keys and the errors."
       - alert: BerthLogIsSlow
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(berth_raft_log_sync_seconds_bucket[5m]))) > 0.1
         for: 10m

@@ -184,6 +184,26 @@ pub enum Command {
     PutDashboard(Box<Dashboard>),
     /// Deletes dashboards.
     DeleteDashboards(Vec<String>),
+    /// Hands an action that is a URL to the outbox.
+    Notify(Notification),
+}
+
+/// The level from which the outbox delivers to the URLs of alarms.
+pub const NOTIFY_LEVEL: u32 = 18;
+
+/// A state of an alarm that is to be posted to a URL.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Notification {
+    /// The name of the alarm.
+    pub alarm: String,
+    /// When the alarm entered the state.
+    pub since: Timestamp,
+    /// The action.
+    pub url: String,
+    /// Identifies the delivery in all its attempts.
+    pub token: String,
+    /// The JSON to post.
+    pub body: String,
 }
 
 /// An action of an alarm that was carried out, or will not be.
@@ -259,6 +279,7 @@ impl Command {
     /// From which level on it may be in the log.
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Self::Notify(_) => NOTIFY_LEVEL,
             Self::PutDashboard(_) | Self::DeleteDashboards(_) => 16,
             Self::PutAlarm(alarm) if alarm.has_short_queries() => 16,
             Self::PutAlarm(alarm) if alarm.suppressor.is_some() || alarm.has_percentile() => 9,

@@ -16,7 +16,7 @@ use crate::ecs::placement::Decision;
 use crate::state::State;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
-pub const KNOWN: u32 = 17;
+pub const KNOWN: u32 = 18;
 
 // === impl State ===
 

@@ -1,28 +1,25 @@
 //! The reconcile driver: calls a function for a key whenever it may be time to act on that key.
 //!
-//! A [`Row`] is a name, a way to list all keys, and `act`: an asynchronous function from a key to an [`Outcome`].
-//! The driver knows nothing of what the keys stand for. It promises:
+//! A [`Row`] is a name, a way to list all keys, and `act`: an asynchronous function from a key to an [`Outcome`]. One call of
+//! `act` is a *round*. The driver knows nothing of what the keys stand for. It guarantees:
 //!
-//! * **Woken, never told.** A wake-up carries a key and nothing else; `act` looks for itself at what there is to do.
-//!   There is one path, for the first round after a start as for any other, and no memory that matters.
-//! * **Coalesced.** However often a key is woken before its round, it gets one round, at the earliest of the times.
-//! * **One at a time.** A key has at most one round in flight. Woken meanwhile, it gets another one afterwards,
-//!   because the round in flight may have looked too early.
-//! * **Bounded.** At most `concurrency` rounds are in flight; what waits is at most one entry per key.
-//! * **Nothing is forgotten.** All keys are woken at the start and once every resync period.
-//! * **It tells.** What it did last and why, and which keys do not come to rest, is on a `watch`.
+//! * **A wake-up carries only a key.** `act` finds out what there is to do, so the first round after a start is like any other.
+//! * **Wake-ups are merged.** However often a key is woken before its round, it gets one round, at the earliest of the times.
+//! * **A key has one round at a time.** If it is woken meanwhile, it gets another one afterwards.
+//! * **Work is bounded.** At most `concurrency` rounds run, and the queue has at most one entry for each key.
+//! * **No key is forgotten.** All keys are woken at the start and once in every resync period.
+//! * **A failure affects one key.** After an error the key is retried with backoff. After a panic, or a round that makes no
+//!   [`progress`] within the row's timeout, it is also *quarantined*: logged as an error and reported. Either way it ignores
+//!   wake-ups until its retry, and other keys continue.
 //!
 //! A key is woken by [`Handle::poke`], by the `next_wake` of its last round, and by the resync. A round that was not
-//! quiescent and names no time is followed by another at once; a key that goes on so for `restless_after` rounds
-//! is *restless*: it is warned of once, and its rounds of that kind are spaced by [`RESTLESS_PAUSE`], so that a
-//! command that is rejected for ever costs little. Wake-ups from outside are never held back.
-//!
-//! A panic in `act` *quarantines* its key: the key is reported, ignores wake-ups, and is retried with backoff until a round
-//! succeeds. Other keys go on.
+//! quiescent and names no time is followed by another at once. After `restless_after` such rounds the key is *restless*:
+//! there is one warning, and those rounds are spaced by [`RESTLESS_PAUSE`], so a command that is always rejected costs little.
 
 mod driver;
-mod quarantine;
+mod failures;
 mod queue;
+mod round;
 mod status;
 
 use std::fmt;
@@ -37,7 +34,8 @@ use tokio::time::Instant;
 
 use crate::shutdown::{OnError, Shutdown};
 use driver::{Driver, Shared};
-pub use status::{Round, Status};
+pub use round::{progress, without_timeout};
+pub use status::{Failure, Round, Status};
 
 /// What a key must be: ordered so that rounds are, and printable for people.
 pub trait Key: Ord + Clone + fmt::Display + Send + Sync + 'static {}
@@ -48,10 +46,20 @@ impl<K: Ord + Clone + fmt::Display + Send + Sync + 'static> Key for K {}
 pub const RESTLESS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Rounds in flight at a time, unless the row says otherwise.
-const CONCURRENCY: usize = 16;
+pub const CONCURRENCY: usize = 16;
 
 /// With 200 commands a round, 40,000 commands for one key: more than any one step of a large service takes.
 const RESTLESS_AFTER: u32 = 200;
+
+/// How long a round may go without [`progress`], unless the row sets its own timeout.
+pub const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The first and the longest delay after an error, unless the row sets its own. The longest is also how long an operator
+/// waits after removing the cause.
+pub const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+/// Longer delays count as this. A delay may come from the network, and adding any number to an `Instant` can overflow.
+pub const LONGEST_DELAY: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// What one round of a key came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +74,10 @@ pub struct Outcome {
     pub commands: usize,
     /// What was done and why, or why nothing was; for people.
     pub reason: String,
+    /// Whether the round failed. `reason` is then the error.
+    pub has_failed: bool,
+    /// How long the key ignores wake-ups. It gets a round at the end of this time.
+    pub not_before: Option<Duration>,
 }
 
 /// One reconciler: how its keys are listed, and what is done for one.
@@ -75,6 +87,9 @@ pub struct Row<K> {
     resync: Duration,
     concurrency: usize,
     restless_after: u32,
+    timeout: Duration,
+    backoff: (Duration, Duration),
+    listing_pause: Duration,
     keys: Box<dyn Fn() -> Vec<K> + Send + Sync>,
     act: Box<dyn Fn(K) -> BoxFuture<'static, Outcome> + Send + Sync>,
 }
@@ -91,17 +106,33 @@ pub struct Handle<K> {
 impl Outcome {
     /// Everything is as it should be.
     pub fn quiescent(reason: impl Into<String>) -> Self {
-        Self { next_wake: None, quiescent: true, commands: 0, reason: reason.into() }
+        Self::done(0, reason)
+    }
+
+    /// Commands were given, and nothing is left to do.
+    pub fn done(commands: usize, reason: impl Into<String>) -> Self {
+        let reason = reason.into();
+        Self { next_wake: None, quiescent: true, commands, reason, has_failed: false, not_before: None }
+    }
+
+    /// The round failed. The key is retried with the row's backoff, or after the delay of [`Self::wake_in`].
+    pub fn failed(error: impl fmt::Display) -> Self {
+        Self { has_failed: true, ..Self::acted(0, error.to_string()) }
     }
 
     /// Commands were given; the next round sees what came of them.
     pub fn acted(commands: usize, reason: impl Into<String>) -> Self {
-        Self { next_wake: None, quiescent: false, commands, reason: reason.into() }
+        Self { quiescent: false, ..Self::done(commands, reason) }
     }
 
     /// Looks again after `delay` at the latest.
     pub fn wake_in(self, delay: Duration) -> Self {
         Self { next_wake: Some(delay), ..self }
+    }
+
+    /// Looks again after `delay`, and not sooner even if the key is woken.
+    pub fn not_before(self, delay: Duration) -> Self {
+        Self { not_before: Some(delay), ..self }
     }
 }
 
@@ -124,6 +155,9 @@ impl<K: Key> Row<K> {
             resync,
             concurrency: CONCURRENCY,
             restless_after: RESTLESS_AFTER,
+            timeout: TIMEOUT,
+            backoff: BACKOFF,
+            listing_pause: Duration::ZERO,
             keys: Box::new(keys),
             act: Box::new(move |key| act(key).boxed()),
         }
@@ -137,6 +171,21 @@ impl<K: Key> Row<K> {
     /// After how many rounds in a row that were not quiescent a key is restless, at least one.
     pub fn restless_after(self, rounds: u32) -> Self {
         Self { restless_after: rounds.max(1), ..self }
+    }
+
+    /// How long a round may go without [`progress`]. It is then cancelled, and its key is quarantined.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: timeout.min(LONGEST_DELAY), ..self }
+    }
+
+    /// The delay after a key's first error, which doubles with each further one up to `longest`.
+    pub fn backoff(self, first: Duration, longest: Duration) -> Self {
+        Self { backoff: (first, longest), ..self }
+    }
+
+    /// The shortest time between two listings for [`Handle::poke_all`], so that frequent calls cost little.
+    pub fn listing_pause(self, pause: Duration) -> Self {
+        Self { listing_pause: pause, ..self }
     }
 
     /// Starts it in the scope of `shutdown`. When that is cancelled, rounds in flight are dropped where they wait.
@@ -173,7 +222,7 @@ impl<K: Key> Handle<K> {
 
     /// Looks at `key` after `delay` at the latest.
     pub fn poke_in(&self, key: K, delay: Duration) {
-        self.shared.wake(key, Instant::now() + delay);
+        self.shared.wake(key, Instant::now() + delay.min(LONGEST_DELAY));
     }
 
     /// Lists the keys anew and looks at all of them.
@@ -181,9 +230,11 @@ impl<K: Key> Handle<K> {
         self.shared.wake_all();
     }
 
-    /// What the reconciler did last; changes after every round.
-    pub fn status(&self) -> watch::Receiver<Status> {
-        self.status.clone()
+    /// What the reconciler did last, and what it has before it.
+    pub fn status(&self) -> Status {
+        let mut status = self.status.borrow().clone();
+        (status.queue_length, status.in_flight) = self.shared.lengths();
+        status
     }
 }
 

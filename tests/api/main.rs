@@ -21,6 +21,7 @@ mod limits;
 mod manual;
 mod network;
 mod notifications;
+mod outbound;
 mod regions;
 mod registry;
 mod s3;

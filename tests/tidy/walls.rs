@@ -84,7 +84,8 @@ const WALLS: &[Wall] = &[
     },
     Wall {
         part: "controller/src/services",
-        never: &["crate::session", "crate::protocol", "openraft", "sled"],
+        // A guard of a `watch` channel that lives across a call can deadlock. The feed hands out owned views.
+        never: &["crate::session", "crate::protocol", "openraft", "sled", "tokio::sync::watch"],
         except: &[],
     },
     Wall {

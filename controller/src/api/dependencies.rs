@@ -8,11 +8,11 @@ use berth_proto::agent::v1 as agent;
 use berth_proto::host::v1::ControllerKeys;
 use berth_proto::peer::v1 as peer;
 use futures::stream::BoxStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tonic::{Status, async_trait};
 
 use crate::error::Unavailable;
-use crate::feed::Recording;
+use crate::feed::{Recording, Views};
 use crate::line::Line;
 pub use crate::proposer::ProposeError;
 pub use crate::raft::Condition;
@@ -22,7 +22,7 @@ use crate::store::metrics::OfRegion;
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
     /// The newest state that this controller has applied, and those to come. May be behind.
-    fn views(&self) -> watch::Receiver<View>;
+    fn views(&self) -> Views;
 
     /// A state that has everything in it that was acknowledged before this was called.
     async fn linearized_view(&self) -> Result<View, Unavailable>;
@@ -57,7 +57,7 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// The newest state that this controller has applied. May be behind.
     fn view(&self) -> View {
-        self.views().borrow().clone()
+        self.views().latest()
     }
 }
 

@@ -319,7 +319,7 @@ impl Shared {
         let mut views = self.parts.consensus.views();
         let reached = views.wait_for(|view| view.revision() >= revision);
         match tokio::time::timeout(CATCH_UP, reached).await {
-            Ok(Ok(view)) => Ok(view.clone()),
+            Ok(Ok(view)) => Ok(view),
             Ok(Err(_)) | Err(_) => Err(Error::Behind),
         }
     }

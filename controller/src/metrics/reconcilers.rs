@@ -1,5 +1,6 @@
-//! The leader's gauge of quarantined keys, by reconciler.
+//! The leader's gauges of quarantined and failing keys, by reconciler.
 
+use berth_process::reconcile::Status;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -7,28 +8,31 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use crate::leader::Current;
-use crate::reconcile::Reconcilers;
 
 #[derive(Debug)]
-struct Quarantined(Current);
+struct Failures(Current);
 
 pub(crate) fn register(registry: &mut Registry, current: Current) {
-    registry.register_collector(Box::new(Quarantined(current)));
+    registry.register_collector(Box::new(Failures(current)));
 }
 
-// === impl Quarantined ===
+// === impl Failures ===
 
-impl Collector for Quarantined {
+impl Collector for Failures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let Some(statuses) = self.0.borrow().as_ref().map(Reconcilers::statuses) else { return Ok(()) };
-        let (name, help) =
-            ("berth_reconciler_quarantined_keys", "Keys whose planner panicked in its last round");
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for status in statuses {
-            let status = status.borrow();
-            let gauge = ConstGauge::new(super::count(status.quarantined_count));
-            gauge.encode(family.encode_family(&[("reconciler", status.name)])?)?;
-        }
-        Ok(())
+        let Some(statuses) = self.0.statuses() else { return Ok(()) };
+        let mut gauge = |name, help, count: fn(&Status) -> usize| {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            statuses.iter().try_for_each(|status| {
+                let gauge = ConstGauge::new(super::count(count(status)));
+                gauge.encode(family.encode_family(&[("reconciler", status.name)])?)
+            })
+        };
+        gauge("berth_reconciler_quarantined_keys", "Keys whose last round panicked or hung", |it| {
+            it.quarantined_count
+        })?;
+        gauge("berth_reconciler_failing_keys", "Keys whose last round returned an error", |it| {
+            it.failing_count
+        })
     }
 }

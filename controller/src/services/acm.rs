@@ -12,7 +12,7 @@ use crate::api::handlers::{Answer, Handlers};
 pub mod acme;
 pub(super) mod definition;
 mod permissions;
-pub(super) mod private_ca;
+mod private_ca;
 pub(crate) mod read;
 
 impl Certificates for Handlers {

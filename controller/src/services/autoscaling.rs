@@ -18,8 +18,6 @@ mod render;
 mod scaling;
 mod worker;
 
-pub(crate) use worker::Worker;
-
 impl Groups for Handlers {
     async fn create_auto_scaling_group(
         &self,

@@ -32,8 +32,6 @@ mod render;
 mod session;
 mod source;
 
-pub(super) use engine::run;
-
 /// A reason that fits into the state.
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(REASON_BYTES)].to_owned()

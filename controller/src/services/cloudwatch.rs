@@ -18,12 +18,13 @@ use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Answer, Handlers, InCluster};
 use crate::limits::{CUSTOM_METRICS, METRICS_PER_NAMESPACE};
 
-pub(crate) mod alarm_action;
+mod alarm_action;
 pub mod collect;
 mod dashboard;
 pub(super) mod definition;
 mod permissions;
 mod reconcile;
+mod remote_write;
 
 // === impl Handlers ===
 

@@ -1,9 +1,10 @@
-//! What a service declares about itself: names, protocol, routes and reconcilers.
+//! What a service declares about itself: names, protocol, routes, reconcilers and jobs.
 
 use tonic::service::Routes;
 
 use crate::api::authorization::Operations;
 use crate::api::handlers::Handlers;
+use crate::job;
 use crate::reconcile::Start;
 
 /// One service of the API.
@@ -18,8 +19,10 @@ pub(crate) struct Definition {
     pub(crate) routes: fn(Routes, &Handlers) -> Routes,
     /// Declares what each of its operations needs of the caller.
     pub(crate) permissions: fn(&mut Operations),
-    /// What the leader runs for it.
+    /// The planners that the leader runs for it.
     pub(crate) reconcilers: &'static [Start],
+    /// The leader's work for it that does I/O.
+    pub(crate) jobs: &'static [job::Start],
 }
 
 /// The names and protocols of an AWS service, as in the metadata of botocore's model.

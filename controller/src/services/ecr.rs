@@ -17,7 +17,7 @@ mod permissions;
 pub(crate) mod token;
 pub(crate) mod upstream;
 
-pub(crate) use jobs::Worker;
+pub(crate) use jobs::announce;
 pub(crate) use layers::upload_id;
 
 impl Registries for Handlers {

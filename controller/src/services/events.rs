@@ -11,11 +11,12 @@ use crate::api::handlers::{Answer, Handlers, Shared};
 
 mod attempt;
 pub(super) mod definition;
-pub(super) mod dispatcher;
+mod dispatcher;
+mod gate;
 mod limits;
 mod permissions;
 mod render;
-pub(super) mod router;
+mod router;
 mod webhook;
 
 impl Sealer for Shared {

@@ -17,7 +17,6 @@ mod rotation;
 mod worker;
 
 pub(crate) use credential::NewToken;
-pub(crate) use worker::Worker;
 
 impl Hosts for Handlers {
     async fn create_join_token(

@@ -1,6 +1,6 @@
 //! Persistent volumes: the handlers.
 //!
-//! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in [`Worker`].
+//! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in `worker`.
 
 use berth_model::core::error::ApiError;
 use berth_model::state::{State, View};
@@ -27,8 +27,6 @@ mod operation;
 mod permissions;
 mod render;
 mod worker;
-
-pub(crate) use worker::Worker;
 
 type Stream<T> = BoxStream<'static, Result<T, Status>>;
 

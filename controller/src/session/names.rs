@@ -74,7 +74,7 @@ impl Sessions {
     pub async fn follow_names(self, domain: String) {
         let (mut views, mut followers) = (self.consensus.feed().views(), Followers::new());
         loop {
-            let view = views.borrow_and_update().clone();
+            let view = views.latest();
             let mut has_published = false;
             if !is_current(&followers, &view) {
                 // The first round computes every name, which takes too long for the threads that run consensus.

@@ -14,17 +14,16 @@ use berth_process::shutdown::{OnError, Shutdown};
 use berth_proto::agent::v1::agents_server::AgentsServer;
 use berth_proto::traffic::v1::proxies_server::ProxiesServer;
 use prometheus_client::registry::Registry;
-use tokio::sync::watch;
 use tonic::service::Routes;
 
 use super::Error;
 use super::audit::Audit;
-use crate::api::auth::{NotASealingKey, SealingKey};
 use crate::api::usage::Usage;
 use crate::api::{self, Api};
 use crate::client::Client;
 use crate::config::Config;
 use crate::console::Console;
+use crate::job::{Acme, Job};
 use crate::limits::PROXY_REPORT_BYTES;
 use crate::proposer::Proposer;
 use crate::protocol::internal::Internal;
@@ -33,10 +32,9 @@ use crate::raft::Consensus;
 use crate::raft::service::PeerService;
 use crate::reconcile::Context;
 use crate::region::Regions;
-use crate::services::acm::acme::{self, Issuer};
-use crate::services::cloudwatch::collect;
+use crate::services::acm::acme;
+use crate::services::ecr;
 use crate::services::logs::filtering::Filtering;
-use crate::services::{autoscaling, ecr, host, volume};
 use crate::session::leases::Leases;
 use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
@@ -46,7 +44,7 @@ use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Heard, Proxies, heartbeat};
 use crate::turns::Turns;
 use crate::wiring::{LogStreams, Measures, Members, PeerDoor, Reconciling, Store, Usages, Ways};
-use crate::{leader, metrics, services, store};
+use crate::{leader, metrics, services, store, web};
 
 /// How often uses of keys are looked at; most have been recorded a while ago and are no news.
 const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
@@ -54,11 +52,16 @@ const KEY_USE_PERIOD: Duration = Duration::from_secs(10);
 /// An instance that somebody vouched for within this time is there. Three reports of the sessions fit into it.
 const VOUCHED_WINDOW: Duration = Duration::from_secs(3);
 
-/// How webhooks are asked.
-fn web(ca: Option<&Path>) -> Result<Web, Error> {
+/// The client for outside servers, which also trusts the CAs in the file `ca`.
+fn web_client(
+    ca: Option<&Path>,
+    clock: &Clock,
+    transport: Option<Arc<dyn web::Transport>>,
+) -> Result<web::Client, Error> {
     let failed = |source| Error::WebhookCa { path: ca.map(Path::to_owned).unwrap_or_default(), source };
     let extra = ca.map(std::fs::read_to_string).transpose().map_err(failed)?;
-    Web::new(extra.as_deref()).map_err(|error| failed(error.into()))
+    let tls = Web::new(extra.as_deref()).map_err(|error| failed(error.into()))?;
+    web::Client::new(tls, clock.clone(), transport).map_err(failed)
 }
 
 /// The parts of a controller around its consensus.
@@ -70,13 +73,10 @@ pub(super) struct Assembled {
     proxies: Proxies,
     heard: Heard,
     context: Context,
-    web: Web,
-    issuer: Option<Issuer>,
-    workers: leader::Workers,
+    job: Job,
     current: leader::Current,
     usage: Usage,
     metrics: MetricStore,
-    remote_write: Option<String>,
     disk: Option<Disk>,
     archive: Quorum,
     traffic_domain: String,
@@ -89,7 +89,7 @@ impl Assembled {
         config: &Config,
         identity: &ClusterIdentity,
         consensus: &Consensus,
-        (clock, entropy): (Clock, Entropy),
+        (clock, entropy, outside): (Clock, Entropy, Option<Arc<dyn web::Transport>>),
         (disk, audit, metrics, blobs, aws_address): (Option<Disk>, &Audit, MetricStore, Blobs, String),
         shutdown: &Shutdown,
         registry: &mut Registry,
@@ -101,7 +101,7 @@ impl Assembled {
             Sessions::new(consensus.clone(), addressing, turns.clone(), entropy.clone(), shutdown.child());
         let leases = Leases::default();
         let archive = Quorum::new(consensus.clone(), disk.clone(), shutdown.child());
-        let web = web(config.webhook_ca.as_deref())?;
+        let web = web_client(config.webhook_ca.as_deref(), &clock, outside)?;
         let drivers = config.drivers.as_deref().map(berth_driver::Drivers::load);
         let drivers = drivers.transpose()?.unwrap_or_default();
         let measures = Arc::new(Measures { store: metrics.clone(), consensus: consensus.clone() });
@@ -111,9 +111,8 @@ impl Assembled {
         let proxies =
             Proxies::new(consensus.clone(), identity, needed, turns, entropy.clone(), shutdown.child())?;
         let heard = Heard::default();
-        let current: leader::Current = Arc::new(watch::channel(None).0);
-        let reconciling =
-            Arc::new(Reconciling { current: Arc::clone(&current), consensus: consensus.clone() });
+        let current = leader::Current::default();
+        let reconciling = Arc::new(Reconciling { current: current.clone(), consensus: consensus.clone() });
         let store = Store { consensus: consensus.clone(), proposer: proposer.clone() };
         let registry_access = config.registry.clone().zip(config.registry_secret.clone());
         let parts = api::Parts {
@@ -186,7 +185,7 @@ impl Assembled {
             api::audit::source::remember(aws.into_routes(|routes| console.beside(images.beside(routes))));
         let aws = if config.aws_trust_loopback { api::auth::loopback::trust(aws) } else { aws };
         metrics::register(registry, &sessions, consensus.feed(), [disk.clone(), audit.disk.clone()]);
-        metrics::reconcilers::register(registry, Arc::clone(&current));
+        metrics::reconcilers::register(registry, current.clone());
         store::metrics::exposition::register(registry, metrics.clone(), clock.clone());
         let (feed, silent) = (consensus.feed().clone(), leases.clone());
         let (seen, live) = (heard.clone(), heard.clone());
@@ -217,14 +216,20 @@ impl Assembled {
             loads: Arc::new(move |view, key, now| samples.of(view, key, &said.requests(view, key), now)),
         };
         let binding = config.acme_eab_file.as_deref().map(acme::read_binding).transpose()?;
-        let issuer = config.acme_directory.clone().map(|directory| {
-            let feed = consensus.feed().clone();
-            let key = Arc::new(SealingKey::of(identity, move || feed.view())?);
-            let (heard, entropy) = (heard.clone(), context.entropy.clone());
-            Ok::<_, NotASealingKey>(Issuer { directory, binding, web: web.clone(), key, heard, entropy })
-        });
+        let job = Job {
+            handlers: api.handlers().clone(),
+            client,
+            feed: consensus.feed().clone(),
+            proposer: consensus.proposer(),
+            web,
+            heard: heard.clone(),
+            samples: sessions.samples().clone(),
+            metrics: metrics.clone(),
+            drivers,
+            acme: config.acme_directory.clone().map(|directory| Acme { directory, binding }),
+            remote_write: config.remote_write.clone(),
+        };
         Ok(Self {
-            issuer: issuer.transpose()?,
             routes,
             aws,
             sessions,
@@ -232,18 +237,10 @@ impl Assembled {
             proxies,
             heard,
             context,
-            web,
-            workers: (
-                volume::Worker::new(api.handlers()),
-                host::Worker::new(api.handlers()),
-                ecr::Worker::new(api.handlers()),
-                autoscaling::Worker::new(api.handlers(), drivers),
-                (api.handlers().clone(), client),
-            ),
+            job,
             current,
             usage: api.usage(),
             metrics,
-            remote_write: config.remote_write.clone(),
             disk,
             archive,
             traffic_domain: config.traffic_domain.clone(),
@@ -267,16 +264,6 @@ impl Assembled {
             "metric replication",
             Box::pin(store::metrics::fill(self.metrics.clone(), consensus.clone(), clock())),
         );
-        if let Some(url) = self.remote_write {
-            let (store, web) = (self.metrics.clone(), self.web.clone());
-            until(
-                "remote write",
-                Box::pin(store::metrics::forward::forward(store, consensus.clone(), web, url)),
-            );
-        }
-        let looking =
-            collect::observe(self.metrics, consensus.clone(), samples.clone(), self.heard.clone(), clock());
-        until("minutes", Box::pin(looking));
         until("names", Box::pin(self.sessions.clone().follow_names(self.traffic_domain)));
         until("task network", Box::pin(self.sessions.clone().follow_network(consensus.feed().clone())));
         until("routing tables", Box::pin(self.proxies.clone().publish()));
@@ -299,15 +286,16 @@ impl Assembled {
             let sweep = logs::sweep(disk, consensus.clone());
             until("log sweep", Box::pin(sweep));
         }
-        until("registry host", Box::pin(self.workers.2.clone().announce()));
+        until("registry host", Box::pin(ecr::announce(self.job.handlers.clone())));
         until("key use", Box::pin(note_key_use(self.usage, self.context.proposer.clone())));
-        let (leases, heard, web) = (self.leases, self.heard, (self.web, self.issuer, self.workers));
+        let (leases, heard) = (self.leases, self.heard);
         let begin = move || {
             leases.reset();
             heard.reset();
             samples.reset();
         };
-        let lead = leader::run(consensus.clone(), self.context, begin, web, self.current, shutdown.clone());
+        let lead =
+            leader::run(consensus.clone(), (self.context, self.job), begin, self.current, shutdown.clone());
         until("leader", Box::pin(lead));
     }
 }

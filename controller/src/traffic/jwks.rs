@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_process::jwt::KeySet;
-use berth_process::net::Web;
 use berth_process::telemetry::chain;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -28,7 +27,7 @@ const KEYS: usize = 10;
 /// See the module.
 #[derive(Debug)]
 pub(super) struct KeySets {
-    web: Web,
+    web: web::Client,
     kept: Mutex<BTreeMap<String, Kept>>,
     /// Counts up when one of them is another.
     version: watch::Sender<u64>,
@@ -47,7 +46,7 @@ struct Kept {
 // === impl KeySets ===
 
 impl KeySets {
-    pub(super) fn new(web: Web) -> Self {
+    pub(super) fn new(web: web::Client) -> Self {
         Self { web, kept: Mutex::default(), version: watch::Sender::new(0) }
     }
 
@@ -109,8 +108,7 @@ impl KeySets {
     }
 
     async fn fetch(&self, url: &str) -> Result<String, String> {
-        let (status, body) =
-            web::ask(&self.web, url, None).await.map_err(|error| chain(&error).to_string())?;
+        let (status, body) = self.web.get(url).await.map_err(|error| chain(&error).to_string())?;
         if !status.is_success() {
             return Err(format!("the response status is {status}"));
         }

@@ -136,7 +136,7 @@ impl Proxies {
                 slot.progress.0.lock().published = Arc::clone(&region.published);
                 region.slots.push(slot);
             }
-            let (view, key_sets) = (views.borrow_and_update().clone(), *keys.borrow_and_update());
+            let (view, key_sets) = (views.latest(), *keys.borrow_and_update());
             let has_handovers = handover::is_possible(&view, self.consensus.now());
             if regions.is_empty() {
                 drop(view);

@@ -10,7 +10,7 @@ use crate::view;
 /// Reconcilers: what keeps things as they should be
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reconciler {
-    /// List reconcilers with their last action and pending work
+    /// List the leader's reconcilers and background jobs, with their last run and errors
     #[command(visible_alias = "ls")]
     List,
 }
@@ -29,7 +29,7 @@ impl Reconciler {
                 context.output.table(
                     &table,
                     "No reconcilers are running. Check for a leader with `berth controller list`.",
-                ) + &view::admin::quarantined(&response.reconcilers)
+                ) + &view::admin::failures(&response.reconcilers)
             },
         )?;
         Ok(Exit::Success)

@@ -40,7 +40,9 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
         ("TOOK", Keep::IfRoom(2)),
         ("ROUNDS", Keep::IfRoom(3)),
         ("COMMANDS", Keep::Always),
+        ("RUNNING", Keep::IfRoom(3)),
         ("QUEUED", Keep::Always),
+        ("LAST ERROR", Keep::Always),
         ("RESTLESS", Keep::Always),
         ("LAST KEY", Keep::IfRoom(4)),
         ("LAST REASON", Keep::Sentence(5)),
@@ -56,7 +58,9 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
             microseconds(reconciler.last_duration_us).into(),
             reconciler.rounds.to_string().into(),
             reconciler.commands.to_string().into(),
+            reconciler.running.to_string().into(),
             reconciler.queued.to_string().into(),
+            age(reconciler.last_error_at.as_ref(), now_unix_ms).into(),
             restless,
             reconciler.last_key.as_str().into(),
             reconciler.last_reason.as_str().into(),
@@ -65,15 +69,22 @@ pub(crate) fn reconcilers(reconcilers: &[Reconciler], now_unix_ms: i64) -> Table
     table
 }
 
-/// One line for each quarantined key, with the message of its panic.
-pub(crate) fn quarantined(reconcilers: &[Reconciler]) -> String {
-    let lines = reconcilers.iter().flat_map(|reconciler| {
-        let keys = reconciler.quarantined_keys.iter();
-        keys.map(|(key, panic)| {
-            format!("\nQuarantined: {} {key}: the planner panicked: {panic:?}", reconciler.name)
-        })
-    });
-    lines.collect()
+/// One line for each quarantined or failing key. A reconciler that has recovered gets one for its last error.
+pub(crate) fn failures(reconcilers: &[Reconciler]) -> String {
+    let mut lines = String::new();
+    for reconciler in reconcilers {
+        let quarantined = reconciler.quarantined_keys.iter().map(|entry| ("Quarantined", entry));
+        let mut entries: Vec<_> =
+            quarantined.chain(reconciler.failing_keys.iter().map(|entry| ("Failing", entry))).collect();
+        if entries.is_empty() && !reconciler.last_error.is_empty() {
+            entries.push(("Last error", (&reconciler.last_error_key, &reconciler.last_error)));
+        }
+        for (label, (key, error)) in entries {
+            // An error can quote the response of an outside server, which must not control the terminal.
+            lines += &format!("\n{label}: {} {}: {error:?}", reconciler.name, key.escape_debug());
+        }
+    }
+    lines
 }
 
 fn microseconds(us: u64) -> String {

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context, UNCHANGED, gone};
 use crate::change::Change;
 use crate::cloudwatch::evaluate::AlarmState;
-use crate::cloudwatch::limits::ALARM_HISTORY;
-use crate::cloudwatch::{Alarm, Command, Deed, HistoryItem, Transition};
+use crate::cloudwatch::limits::{ALARM_HISTORY, NOTIFICATION_AGE_SECONDS};
+use crate::cloudwatch::{Alarm, Command, Deed, HistoryItem, Notification, Transition};
 use crate::command::{Rejection, Reply};
+use crate::core::time::Timestamp;
 use crate::ecs::service::ServiceStatus;
 use crate::events::inbox::{Fact, Kind};
+use crate::events::outbox::{Delivery, Origin};
+use crate::events::target::{Destination, Retry, Target};
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
@@ -31,6 +34,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             if changed == 0 { UNCHANGED } else { APPLIED }
         }
         Command::NoteAction(deed) => note(context, deed),
+        Command::Notify(notification) => notify(context, notification),
         Command::PutMute(rule) => {
             context.state.cloudwatch.mutes.insert(rule.name.clone(), Arc::new((**rule).clone()));
             context.changed(Change::Alarm(rule.name.clone()));
@@ -106,19 +110,59 @@ fn set(context: &mut Context<'_>, transition: &Transition) -> bool {
 
 /// What belongs to a state that is over says nothing any more.
 fn note(context: &mut Context<'_>, deed: &Deed) -> Reply {
-    let alarm = context.state.cloudwatch.alarms.get(&deed.alarm).map(|alarm| (**alarm).clone());
-    let mut alarm = alarm.ok_or_else(|| gone("alarm", &deed.alarm))?;
-    if alarm.standing.since != Some(deed.since) || alarm.standing.done.contains(&deed.action) {
+    if !close_action(context, &deed.alarm, deed.since, &deed.action)? {
         return UNCHANGED;
     }
-    let summary = match deed.failure.as_str() {
-        "" => format!("Successfully executed action {}", deed.action),
-        failure => format!("Failed to execute action {}: {failure}", deed.action),
+    record_action(context, &deed.alarm, &deed.action, &deed.failure);
+    APPLIED
+}
+
+fn notify(context: &mut Context<'_>, notification: &Notification) -> Reply {
+    let Notification { alarm, since, url, token, body } = notification;
+    if !close_action(context, alarm, *since, url)? {
+        return UNCHANGED;
+    }
+    let retry = Retry { max_age_seconds: NOTIFICATION_AGE_SECONDS, ..Retry::default() };
+    let target = Arc::new(Target { retry, ..Target::plain(Destination::Url(url.clone())) });
+    let delivery = Delivery::new(token.clone(), target, body.as_str().into(), context.now);
+    let (origin, outbox) =
+        (Origin::Alarm { name: alarm.clone(), url: url.clone() }, &mut context.state.events.outbox);
+    // A retry of an earlier state must not arrive after this one.
+    outbox.forget(&origin);
+    let enqueued = outbox.enqueue(&origin, delivery, context.now);
+    // The results go to the alarm's history, so nothing has to be removed when the alarm changes.
+    outbox.forget_status(&origin);
+    if let Err(problem) = enqueued {
+        record_action(context, alarm, url, &problem.message);
+    }
+    APPLIED
+}
+
+/// Marks an action as done. Returns `false` if it was, or if the alarm has changed its state since.
+fn close_action(
+    context: &mut Context<'_>,
+    name: &str,
+    since: Timestamp,
+    action: &String,
+) -> Result<bool, Rejection> {
+    let alarms = &mut context.state.cloudwatch.alarms;
+    let mut alarm = alarms.get(name).map(|alarm| (**alarm).clone()).ok_or_else(|| gone("alarm", name))?;
+    if alarm.standing.since != Some(since) || alarm.standing.done.contains(action) {
+        return Ok(false);
+    }
+    alarm.standing.done.push(action.clone());
+    alarms.insert(alarm.name.clone(), Arc::new(alarm));
+    Ok(true)
+}
+
+/// Adds the result of an action to the history, if the alarm still exists. `failure` is empty after a success.
+pub(crate) fn record_action(context: &mut Context<'_>, name: &str, action: &str, failure: &str) {
+    let Some(alarm) = context.state.cloudwatch.alarms.get(name).cloned() else { return };
+    let summary = match failure {
+        "" => format!("Successfully executed action {action}"),
+        failure => format!("Failed to execute action {action}: {failure}"),
     };
     record(context, &alarm, "Action", summary, None);
-    alarm.standing.done.push(deed.action.clone());
-    context.state.cloudwatch.alarms.insert(alarm.name.clone(), Arc::new(alarm));
-    APPLIED
 }
 
 /// Deployments that an alarm may end look at it.

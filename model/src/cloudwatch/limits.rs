@@ -26,3 +26,6 @@ pub const DASHBOARD_BYTES: usize = 256 << 10;
 
 /// The bodies of all dashboards of a region, which every controller holds in memory; a body beyond it is rejected.
 pub const ALL_DASHBOARDS_BYTES: usize = 16 << 20;
+
+/// How long the URL of an alarm action is retried. After that, the alarm's history shows the action as failed.
+pub const NOTIFICATION_AGE_SECONDS: u32 = 600;

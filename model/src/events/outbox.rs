@@ -34,6 +34,8 @@ pub enum Origin {
     Schedule { group: String, name: String },
     /// The SNS subscription with this ARN.
     Subscription(String),
+    /// One action of an alarm.
+    Alarm { name: String, url: String },
 }
 
 /// The pending deliveries of one origin.
@@ -229,6 +231,7 @@ impl Origin {
             Self::Rule { .. } => "events.amazonaws.com",
             Self::Schedule { .. } => "scheduler.amazonaws.com",
             Self::Subscription(_) => "sns.amazonaws.com",
+            Self::Alarm { .. } => "cloudwatch.amazonaws.com",
         }
     }
 
@@ -241,6 +244,7 @@ impl Origin {
                 format!("arn:{partition}:scheduler:{region}:{account}:schedule-group/{group}")
             }
             Self::Subscription(arn) => arn.clone(),
+            Self::Alarm { name, .. } => scope.alarm(name),
         }
     }
 }

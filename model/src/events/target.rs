@@ -62,6 +62,8 @@ pub enum Destination {
         /// Such as `UpdateService`.
         operation: String,
     },
+    /// A URL to which the input is posted as JSON: the action of an alarm.
+    Url(String),
 }
 
 /// A retry policy.
@@ -94,6 +96,7 @@ impl Target {
             | Destination::Bus(_)
             | Destination::Topic(_)
             | Destination::Subscriber(_)
+            | Destination::Url(_)
             | Destination::Call { .. } => 0,
         };
         let input = match &self.input {
@@ -131,7 +134,7 @@ impl Destination {
         Ok(Self::Task { cluster: cluster_arn.to_owned(), parameters: request.to_string() })
     }
 
-    /// The ARN of what receives the input.
+    /// The ARN of what receives the input, or its URL.
     pub fn arn(&self) -> &str {
         match self {
             Self::Task { cluster: arn, .. }
@@ -140,7 +143,8 @@ impl Destination {
             | Self::Api { arn, .. }
             | Self::Call { arn, .. }
             | Self::Topic(arn)
-            | Self::Subscriber(arn) => arn,
+            | Self::Subscriber(arn)
+            | Self::Url(arn) => arn,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The loop: starts what is due, and waits for what comes next.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,10 +15,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, debug, error, info, info_span, warn};
 
-use super::quarantine::Quarantine;
+use super::failures::{Failures, shorten};
 use super::queue::Queue;
 use super::status::{RESTLESS_LISTED, Rest, Restless};
-use super::{Key, Outcome, RESTLESS_PAUSE, Round, Row, Status};
+use super::{BACKOFF, Failure, Key, LONGEST_DELAY, Outcome, RESTLESS_PAUSE, Round, Row, Status, round};
 use crate::shutdown::panic_text;
 
 /// What the handles and the driver share. The queue is a set of keys, so waking needs no channel that could fill.
@@ -34,13 +35,20 @@ pub(super) struct Driver<K: Key> {
     shared: Arc<Shared<K>>,
     in_flight: FuturesUnordered<BoxFuture<'static, Ended<K>>>,
     restless: Restless<K>,
-    quarantine: Quarantine<K>,
+    quarantined: Failures<K>,
+    failing: Failures<K>,
+    /// Keys that ignore wake-ups, with the end of that time. Each is in the queue.
+    held: BTreeMap<K, Instant>,
+    /// When the keys may next be listed for a `wake_all`.
+    next_listing: Instant,
+    /// Whether the last listing panicked.
+    cannot_list: bool,
     status: watch::Sender<Status>,
 }
 
 struct Ended<K> {
     key: K,
-    /// The error is the message of a panic.
+    /// The error describes a panic or a hang.
     outcome: Result<Outcome, String>,
     duration: Duration,
 }
@@ -54,8 +62,15 @@ impl<K: Key> Shared<K> {
     }
 
     pub(super) fn wake_all(&self) {
-        self.all.store(true, Ordering::SeqCst);
-        self.woken.notify_one();
+        if !self.all.swap(true, Ordering::SeqCst) {
+            self.woken.notify_one();
+        }
+    }
+
+    /// How many keys wait, and how many are in flight.
+    pub(super) fn lengths(&self) -> (usize, usize) {
+        let queue = self.queue.lock();
+        (queue.waiting(), queue.in_flight())
     }
 }
 
@@ -70,25 +85,27 @@ impl<K> Default for Shared<K> {
 impl<K: Key> Driver<K> {
     pub(super) fn new(row: Row<K>, shared: Arc<Shared<K>>) -> (Self, watch::Receiver<Status>) {
         let (status, watch) = watch::channel(Status { name: row.name, ..Status::default() });
-        let restless = Restless::new(row.restless_after);
-        (
-            Self {
-                row,
-                shared,
-                in_flight: FuturesUnordered::new(),
-                restless,
-                quarantine: Quarantine::new(),
-                status,
-            },
-            watch,
-        )
+        let driver = Self {
+            shared,
+            in_flight: FuturesUnordered::new(),
+            restless: Restless::new(row.restless_after),
+            quarantined: Failures::new(BACKOFF),
+            failing: Failures::new(row.backoff),
+            held: BTreeMap::new(),
+            next_listing: Instant::now(),
+            cannot_list: false,
+            status,
+            row,
+        };
+        (driver, watch)
     }
 
     pub(super) async fn run(mut self, token: CancellationToken) {
         let mut resync = self.resync();
         loop {
+            let listing = self.list_if_due();
             self.start_due();
-            let next_due = self.next_due();
+            let next_due = self.next_due().into_iter().chain(listing).min();
             tokio::select! {
                 biased;
                 // Cancel-safe: the token stays cancelled.
@@ -98,17 +115,26 @@ impl<K: Key> Driver<K> {
                 _ = resync.tick() => self.wake_keys(),
                 // Cancel-safe: the stream keeps a round until it is taken.
                 Some(ended) = self.in_flight.next(), if !self.in_flight.is_empty() => self.finish(ended),
-                // Cancel-safe: a permit that was not taken is kept; and what it tells of is in the queue, which
-                // every turn of the loop looks into.
-                () = self.shared.woken.notified() => {
-                    if self.shared.all.swap(false, Ordering::SeqCst) {
-                        self.wake_keys();
-                    }
-                }
+                // Cancel-safe: a permit that was not taken is kept, and every turn of the loop reads the queue.
+                () = self.shared.woken.notified() => {}
                 // Cancel-safe: the time is computed anew in every turn.
                 () = sleep_until(next_due.unwrap_or_else(Instant::now)), if next_due.is_some() => {}
             }
         }
+    }
+
+    /// Serves a `wake_all`. Returns when it can be served, if that is not now.
+    fn list_if_due(&mut self) -> Option<Instant> {
+        if !self.shared.all.load(Ordering::SeqCst) {
+            return None;
+        }
+        if Instant::now() < self.next_listing {
+            return Some(self.next_listing);
+        }
+        self.shared.all.store(false, Ordering::SeqCst);
+        self.wake_keys();
+        self.next_listing = Instant::now() + self.row.listing_pause;
+        None
     }
 
     /// The first tick is at once: after a start everything is looked at.
@@ -118,11 +144,21 @@ impl<K: Key> Driver<K> {
         resync
     }
 
-    fn wake_keys(&self) {
-        let (keys, now) = ((self.row.keys)(), Instant::now());
-        let mut queue = self.shared.queue.lock();
-        for key in keys {
-            queue.wake(key, now);
+    fn wake_keys(&mut self) {
+        let (listed, now) = (catch_unwind(AssertUnwindSafe(&self.row.keys)), Instant::now());
+        let could_list = !std::mem::replace(&mut self.cannot_list, listed.is_err());
+        match listed {
+            Ok(keys) => {
+                let mut queue = self.shared.queue.lock();
+                keys.into_iter().for_each(|key| queue.wake(key, now));
+            }
+            Err(panic) => {
+                let message = format!("listing the keys panicked: {}", panic_text(&*panic));
+                if could_list {
+                    error!(reconciler = self.row.name, error = message, "a reconciler cannot list its keys");
+                }
+                self.note_failure(String::new(), &message);
+            }
         }
     }
 
@@ -137,46 +173,44 @@ impl<K: Key> Driver<K> {
             let Some(key) = self.shared.queue.lock().start(started) else {
                 return;
             };
-            if let Some(retry_at) = self.quarantine.retry_at(&key).filter(|at| *at > started) {
-                self.shared.queue.lock().finish(key, Some(retry_at));
+            if let Some(until) = self.held.get(&key).copied().filter(|until| *until > started) {
+                self.shared.queue.lock().finish(key, Some(until));
                 continue;
             }
-            // A trace of its own: what a round does was asked for by nobody's request.
+            self.held.remove(&key);
+            // A trace of its own, because no request caused the round.
             let span = info_span!(parent: None, "reconcile", reconciler = self.row.name, %key);
-            // A round keeps no state, so a panic leaves nothing half changed.
             let acting = span.in_scope(|| catch_unwind(AssertUnwindSafe(|| (self.row.act)(key.clone()))));
+            let timeout = self.row.timeout;
             let round = async move {
                 let outcome = match acting {
-                    Ok(acting) => AssertUnwindSafe(acting).catch_unwind().await,
-                    Err(panic) => Err(panic),
+                    Ok(acting) => round::run(acting.instrument(span).boxed(), timeout).await,
+                    Err(panic) => Err(panic_text(&*panic)),
                 };
-                Ended {
-                    key,
-                    outcome: outcome.map_err(|panic| panic_text(&*panic)),
-                    duration: started.elapsed(),
-                }
+                Ended { key, outcome, duration: started.elapsed() }
             };
-            self.in_flight.push(round.instrument(span).boxed());
+            self.in_flight.push(round.boxed());
         }
     }
 
     fn finish(&mut self, ended: Ended<K>) {
         let Ended { key, outcome, duration } = ended;
         let outcome = self.contain(&key, outcome);
-        let rest = self.restless.observe(&key, &outcome);
+        let rest = if outcome.has_failed { Rest::Ordinary } else { self.restless.observe(&key, &outcome) };
         self.tell(&key, &outcome, rest);
         let now = Instant::now();
-        let next = next_wake(&outcome, rest).map(|delay| now + delay);
+        let after = |delay: Duration| now + delay.min(LONGEST_DELAY);
+        let held = outcome.not_before.map(after);
+        self.held.extend(held.map(|until| (key.clone(), until)));
+        let next = held.or_else(|| next_wake(&outcome, rest).map(after));
         let shown = key.to_string();
         let mut queue = self.shared.queue.lock();
         queue.finish(key, next);
-        let (waiting, in_flight, next_due) = (queue.waiting(), queue.in_flight(), queue.next_due());
+        let next_due = queue.next_due();
         drop(queue);
         self.status.send_modify(|status| {
             status.rounds += 1;
             status.commands += outcome.commands as u64;
-            status.queue_length = waiting;
-            status.in_flight = in_flight;
             status.next_wake = next_due.map(|at| at.saturating_duration_since(now));
             let (reason, quiescent) = (outcome.reason, outcome.quiescent);
             status.last = Some(Round { key: shown, reason, quiescent, duration, ended: now });
@@ -188,27 +222,56 @@ impl<K: Key> Driver<K> {
         });
     }
 
-    /// Quarantines the key of a round that panicked, and releases that of one that did not.
-    fn contain(&mut self, key: &K, outcome: Result<Outcome, String>) -> Outcome {
+    /// Records whether a key fails. The outcome of a failed round comes back with the time of its retry.
+    fn contain(&mut self, key: &K, result: Result<Outcome, String>) -> Outcome {
         let reconciler = self.row.name;
-        let outcome = match outcome {
+        let outcome = match result {
+            Err(error) => {
+                if !self.quarantined.contains(key) {
+                    error!(reconciler, %key, error, "a round panicked or hung; its key is quarantined and will be retried");
+                }
+                self.failing.remove(key);
+                Outcome::failed(&error).not_before(self.quarantined.add(key, &error))
+            }
+            Ok(outcome) if outcome.has_failed => {
+                if !self.failing.contains(key) {
+                    info!(reconciler, %key, error = outcome.reason, "a round failed and will be retried");
+                }
+                self.release(key);
+                let backoff = self.failing.add(key, &outcome.reason);
+                let delay = outcome.next_wake.unwrap_or(backoff).max(outcome.not_before.unwrap_or_default());
+                outcome.not_before(delay)
+            }
             Ok(outcome) => {
-                if !self.quarantine.release(key) {
+                let has_recovered = self.release(key) | self.failing.remove(key);
+                if !has_recovered {
                     return outcome;
                 }
-                info!(reconciler, %key, "a key is no longer quarantined");
                 outcome
             }
-            Err(panic) => {
-                if self.quarantine.retry_at(key).is_none() {
-                    error!(reconciler, %key, panic, "a planner panicked; its key is quarantined and will be retried");
-                }
-                let delay = self.quarantine.add(key, &panic, Instant::now());
-                Outcome::acted(0, "quarantined after a panic").wake_in(delay)
-            }
         };
-        self.status.send_modify(|status| self.quarantine.report(status));
+        if outcome.has_failed {
+            self.note_failure(key.to_string(), &outcome.reason);
+        }
+        self.status.send_modify(|status| {
+            (status.quarantined, status.quarantined_count) = self.quarantined.report();
+            (status.failing, status.failing_count) = self.failing.report();
+        });
         outcome
+    }
+
+    /// Ends the quarantine of a key. Returns whether there was one.
+    fn release(&mut self, key: &K) -> bool {
+        let was_quarantined = self.quarantined.remove(key);
+        if was_quarantined {
+            info!(reconciler = self.row.name, %key, "a key is no longer quarantined");
+        }
+        was_quarantined
+    }
+
+    fn note_failure(&self, key: String, message: &str) {
+        let failure = Failure { key, message: shorten(message), at: Instant::now() };
+        self.status.send_modify(|status| status.last_failure = Some(failure));
     }
 
     fn tell(&self, key: &K, outcome: &Outcome, rest: Rest) {

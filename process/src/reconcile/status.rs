@@ -28,10 +28,27 @@ pub struct Status {
     pub restless: Vec<String>,
     /// How many keys are restless.
     pub restless_count: usize,
-    /// The keys whose last round panicked, with the panic message; the first 20 of them.
+    /// The keys whose last round panicked or hung, with a description; the first 20 of them.
     pub quarantined: BTreeMap<String, String>,
     /// How many keys are quarantined.
     pub quarantined_count: usize,
+    /// The keys whose last round returned an error, with the error; the first 20 of them.
+    pub failing: BTreeMap<String, String>,
+    /// How many keys are failing.
+    pub failing_count: usize,
+    /// The most recent error, panic or hang, even if its key has recovered.
+    pub last_failure: Option<Failure>,
+}
+
+/// A round that failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Its key. Empty if listing the keys failed.
+    pub key: String,
+    /// What went wrong.
+    pub message: String,
+    /// When it ended.
+    pub at: Instant,
 }
 
 /// One round.

@@ -156,7 +156,7 @@ async fn a_key_that_acted_is_looked_at_again_until_it_rests() {
     handle.poke("a");
     pass(10_000).await;
     assert_eq!(diary.take(), [(0, "a"), (100, "a"), (200, "a"), (300, "a")]);
-    let status = handle.status().borrow().clone();
+    let status = handle.status();
     assert_eq!((status.rounds, status.commands), (4, 600));
     shutdown.drain(PATIENCE).await.unwrap();
 }
@@ -165,12 +165,12 @@ async fn a_key_that_acted_is_looked_at_again_until_it_rests() {
 async fn the_status_tells_the_last_round_and_what_waits() {
     let (shutdown, diary) = (Shutdown::new(), Diary::new());
     let handle = diary.row(Duration::from_millis(250), quiet).concurrency(1).start(&shutdown);
-    let mut watch = handle.status();
+    let mut watch = handle.status.clone();
     handle.poke("a");
     handle.poke("b");
     handle.poke_in("c", Duration::from_secs(2));
     watch.changed().await.unwrap();
-    let status = watch.borrow_and_update().clone();
+    let status = handle.status();
     let last = Round {
         key: "a".to_owned(),
         reason: "nothing to do".to_owned(),
@@ -179,7 +179,7 @@ async fn the_status_tells_the_last_round_and_what_waits() {
         ended: tokio::time::Instant::now(),
     };
     assert_eq!(status.last, Some(last));
-    assert_eq!((status.name, status.rounds, status.queue_length, status.in_flight), ("test", 1, 2, 0));
+    assert_eq!((status.name, status.rounds, status.queue_length, status.in_flight), ("test", 1, 1, 1));
     assert_eq!(status.next_wake, Some(Duration::ZERO));
     shutdown.drain(PATIENCE).await.unwrap();
 }
@@ -200,7 +200,7 @@ async fn a_restless_key_is_warned_of_once_and_spaced() {
     handle.poke("a");
     pass(2_500).await;
     assert_eq!(diary.take(), [(0, "a"), (10, "a"), (20, "a"), (1_030, "a"), (2_040, "a")]);
-    let status = handle.status().borrow().clone();
+    let status = handle.status();
     assert_eq!((status.restless, status.restless_count), (vec!["a".to_owned()], 1));
 
     // A wake-up from outside is not held back.
@@ -213,7 +213,7 @@ async fn a_restless_key_is_warned_of_once_and_spaced() {
     rest.store(true, std::sync::atomic::Ordering::SeqCst);
     pass(5_000).await;
     assert_eq!(diary.take(), [(3_510, "a")]);
-    assert_eq!(handle.status().borrow().restless_count, 0);
+    assert_eq!(handle.status().restless_count, 0);
     assert!(logged.contains("has converged"));
     shutdown.drain(PATIENCE).await.unwrap();
 }
@@ -241,7 +241,7 @@ async fn the_cancellation_drops_rounds_in_flight() {
     epoch.drain(PATIENCE).await.unwrap();
     handle.poke("a");
     pass(10_000).await;
-    assert_eq!((diary.take(), handle.status().borrow().rounds), (vec![], 0));
+    assert_eq!((diary.take(), handle.status().rounds), (vec![], 0));
     assert!(!shutdown.failed());
 }
 
@@ -261,12 +261,12 @@ async fn a_key_that_panics_is_quarantined_until_a_retry_succeeds() {
     handle.poke("good");
     pass(4_000).await;
     assert_eq!(diary.take(), [(0, "bad"), (500, "good"), (1_000, "bad"), (3_000, "bad")]);
-    let status = handle.status().borrow().clone();
+    let status = handle.status();
     assert_eq!((status.quarantined_count, status.quarantined["bad"].as_str()), (1, "no such service: bad"));
-    assert_eq!(logged.lines().iter().filter(|line| line.contains("a planner panicked")).count(), 1);
+    assert_eq!(logged.lines().iter().filter(|line| line.contains("panicked or hung")).count(), 1);
     pass(20_000).await;
     assert_eq!(diary.take(), [(7_000, "bad")]);
-    assert!(handle.status().borrow().quarantined.is_empty());
+    assert!(handle.status().quarantined.is_empty());
     assert!(!shutdown.failed());
     shutdown.drain(PATIENCE).await.unwrap();
 }
@@ -277,6 +277,107 @@ async fn a_panic_before_the_future_exists_is_contained_too() {
     let act = |_| -> std::future::Ready<Outcome> { panic!("at once") };
     let handle = Row::new("test", RESYNC, || vec!["a"], act).start(&shutdown);
     pass(500).await;
-    assert_eq!(handle.status().borrow().quarantined["a"], "at once");
+    assert_eq!(handle.status().quarantined["a"], "at once");
+    assert!(!shutdown.failed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_round_that_hangs_is_cancelled_and_its_key_quarantined() {
+    let (_logged, shutdown, diary) = (capture(), Shutdown::new(), Diary::new());
+    let notes = diary.clone();
+    let act = move |key| {
+        notes.note(key);
+        async move {
+            match key {
+                "hangs" => std::future::pending().await,
+                "progresses" => {
+                    for _ in 0..5 {
+                        pass(9_000).await;
+                        progress();
+                    }
+                }
+                "waits" => without_timeout(pass(45_000)).await,
+                _ => {}
+            }
+            quiet(key)
+        }
+    };
+    let row = Row::new("test", RESYNC, || vec!["hangs", "progresses", "waits"], act);
+    let handle = row.timeout(Duration::from_secs(10)).start(&shutdown);
+    pass(5_000).await;
+    handle.poke("quick");
+    pass(45_000).await;
+    let status = handle.status();
+    assert_eq!(
+        status.quarantined,
+        [("hangs".to_owned(), "the round made no progress for 10s".to_owned())].into()
+    );
+    let retries = [(11_000, "hangs"), (23_000, "hangs"), (37_000, "hangs")];
+    assert_eq!(diary.take()[3..], [[(5_000, "quick")].as_slice(), &retries].concat());
+    assert!(!shutdown.failed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_key_is_retried_with_backoff_and_its_error_stays_visible() {
+    let (shutdown, diary) = (Shutdown::new(), Diary::new());
+    let repaired_at = Instant::now() + Duration::from_secs(12);
+    let row = diary.row(Duration::ZERO, move |key| {
+        if Instant::now() < repaired_at { Outcome::failed("connection refused") } else { quiet(key) }
+    });
+    let handle = row.backoff(Duration::from_secs(2), Duration::from_secs(5)).start(&shutdown);
+    handle.poke("a");
+    pass(1_000).await;
+    handle.poke("a");
+    assert_eq!(handle.status().failing["a"], "connection refused");
+    pass(30_000).await;
+    assert_eq!(Vec::from_iter(diary.take().iter().map(|it| it.0)), [0, 2_000, 6_000, 11_000, 16_000]);
+    let status = handle.status();
+    assert_eq!((status.failing_count, status.quarantined_count), (0, 0));
+    assert_eq!(status.last_failure.unwrap().message, "connection refused");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_key_ignores_wake_ups_and_no_delay_overflows() {
+    let (shutdown, diary) = (Shutdown::new(), Diary::new());
+    let row = diary.row(Duration::ZERO, |key| match key {
+        "held" => quiet(key).not_before(Duration::from_secs(10)),
+        "held for ever" => quiet(key).not_before(Duration::MAX),
+        _ => quiet(key).wake_in(Duration::MAX),
+    });
+    let handle = row.start(&shutdown);
+    ["held", "held for ever", "woken never"].into_iter().for_each(|key| handle.poke(key));
+    handle.poke_in("poked never", Duration::MAX);
+    pass(1_000).await;
+    assert_eq!(diary.take().len(), 3);
+    ["held", "held for ever"].into_iter().for_each(|key| handle.poke(key));
+    pass(15_000).await;
+    assert_eq!(diary.take(), [(10_000, "held")]);
+    assert!(!shutdown.failed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_listings_are_spaced_and_the_last_one_is_not_lost() {
+    let (shutdown, diary) = (Shutdown::new(), Diary::new());
+    let mut row = diary.row(Duration::ZERO, quiet).listing_pause(Duration::from_millis(100));
+    row.keys = Box::new(|| vec!["a"]);
+    let handle = row.start(&shutdown);
+    for _ in 0..15 {
+        pass(10).await;
+        handle.poke_all();
+    }
+    pass(1_000).await;
+    assert_eq!(Vec::from_iter(diary.take().iter().map(|it| it.0)), [0, 10, 110, 210]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_listing_the_keys_is_reported_and_ends_nothing() {
+    let (_logged, shutdown, diary) = (capture(), Shutdown::new(), Diary::new());
+    let mut row = diary.row(Duration::ZERO, quiet);
+    row.keys = Box::new(|| panic!("no keys"));
+    let handle = row.start(&shutdown);
+    handle.poke("a");
+    pass(1_000).await;
+    assert_eq!(diary.take(), [(0, "a")]);
+    assert_eq!(handle.status().last_failure.unwrap().message, "listing the keys panicked: no keys");
     assert!(!shutdown.failed());
 }

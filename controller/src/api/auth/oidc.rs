@@ -8,7 +8,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::iam::IdentityProvider;
 use berth_process::jwt::{KeySet, Token, seconds};
-use berth_process::net::Web;
 use berth_process::telemetry::chain;
 use jsonwebtoken::Algorithm;
 use parking_lot::Mutex;
@@ -33,7 +32,7 @@ const ALGORITHMS: [Algorithm; 6] = [
 /// The keys of identity providers, asked for when they are needed.
 #[derive(Debug)]
 pub(crate) struct Providers {
-    web: Web,
+    web: web::Client,
     kept: Mutex<BTreeMap<String, Kept>>,
     /// Held by whoever asks a provider: the others wait for what he learns.
     turn: tokio::sync::Mutex<()>,
@@ -63,7 +62,7 @@ pub(crate) fn place(issuer: &str) -> &str {
 // === impl Providers ===
 
 impl Providers {
-    pub(crate) fn new(web: Web) -> Self {
+    pub(crate) fn new(web: web::Client) -> Self {
         Self { web, kept: Mutex::default(), turn: tokio::sync::Mutex::default() }
     }
 
@@ -156,8 +155,7 @@ impl Providers {
     }
 
     async fn get(&self, url: &str) -> Result<Value, String> {
-        let (status, body) =
-            web::ask(&self.web, url, None).await.map_err(|error| format!("{url}: {}", chain(&error)))?;
+        let (status, body) = self.web.get(url).await.map_err(|error| format!("{url}: {}", chain(&error)))?;
         if !status.is_success() {
             return Err(format!("{url} answered with {status}"));
         }

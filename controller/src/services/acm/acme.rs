@@ -3,36 +3,32 @@
 //! The server asks the hosts of a certificate for a proof, over HTTP. It is in the state and in the table of all proxies, so whichever is asked
 //! knows it; the server is called once they say so. A new leader begins an order anew, but not before the server's last `Retry-After`.
 
-use std::convert::Infallible;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::acm::{self, Certificate, Failure, seal_of};
 use berth_model::command::{Command, Rejection};
-use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
 use berth_process::entropy::Entropy;
-use berth_process::net::Web;
-use berth_process::shutdown::Shutdown;
 use berth_process::telemetry::chain;
 use futures::FutureExt as _;
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, ExternalAccountKey, Identifier, NewOrder, Order,
-    OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tokio::time::{sleep, timeout};
 
 use self::account::Accounts;
 use self::client::Client;
+use self::schedule::Timers;
 use crate::api::auth::SealingKey;
-use crate::feed::Feed;
+use crate::job::{self, Acme, Job};
 use crate::limits::{ACME_ORDER_TIMEOUT, ACME_REASON_CHARS};
-use crate::proposer::{ProposeError, Proposer};
+use crate::proposer::ProposeError;
 use crate::services::acm::read::fit;
-use crate::traffic::Heard;
 
 mod account;
 mod client;
@@ -51,25 +47,8 @@ const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(90)
 /// How often a change is decided again when somebody else changes the same certificate.
 const RACES: usize = 5;
 
-/// Who has certificates issued. Cheap to clone.
-#[derive(Clone)]
-pub struct Issuer {
-    /// URL of the server's directory.
-    pub directory: String,
-    /// Credentials for external account binding, if the server requires it.
-    pub binding: Option<Arc<ExternalAccountKey>>,
-    /// How it is asked.
-    pub web: Web,
-    /// Under which private keys are kept.
-    pub key: Arc<SealingKey>,
-    /// What proxies answer.
-    pub heard: Heard,
-    /// Where seals come from.
-    pub entropy: Entropy,
-}
-
-/// A certificate, and where it is.
-type At = (Option<Region>, String);
+/// The id of a certificate, and its region.
+type At = job::At<String>;
 
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -94,12 +73,12 @@ enum Error {
     Gone,
 }
 
-/// Who has certificates issued as long as this controller leads.
-struct Issuing {
-    issuer: Issuer,
-    feed: Feed,
-    proposer: Proposer,
+/// The job that orders and renews certificates. [`schedule`] decides when.
+pub(super) struct Issuing {
+    job: Job,
+    server: Acme,
     accounts: Accounts,
+    timers: Mutex<BTreeMap<At, Timers>>,
 }
 
 /// Whether the server responded with this problem type. Source: RFC 8555, section 6.7.
@@ -108,23 +87,19 @@ fn is_problem(error: &instant_acme::Error, name: &str) -> bool {
     problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")) == Some(name)
 }
 
-// === impl Issuer ===
-
-impl Issuer {
-    /// Gets what is due, for as long as this controller leads.
-    pub(crate) async fn run(self, feed: Feed, proposer: Proposer, epoch: Shutdown) -> Result<(), Infallible> {
-        let (issuing, token) =
-            (Issuing { issuer: self, feed, proposer, accounts: Accounts::default() }, epoch.token().clone());
-        token.run_until_cancelled_owned(schedule::run(&issuing)).await;
-        Ok(())
-    }
-}
-
 // === impl Issuing ===
 
 impl Issuing {
     fn client(&self) -> Client {
-        Client::new(self.issuer.web.clone(), self.proposer.clone())
+        Client::new(self.job.web.clone(), self.job.proposer.clone())
+    }
+
+    fn key(&self) -> &SealingKey {
+        self.job.handlers.shared().authenticator.sealing_key()
+    }
+
+    fn entropy(&self) -> &Entropy {
+        &self.job.handlers.shared().parts.entropy
     }
 
     /// Orders a certificate once, and records why that failed if it did.
@@ -138,14 +113,14 @@ impl Issuing {
             Err(_elapsed) => Error::Timeout,
         };
         let reason: String = chain(&error).to_string().chars().take(ACME_REASON_CHARS).collect();
-        tracing::warn!(certificate = at.1, error = reason, "cannot issue a certificate; will retry");
+        tracing::warn!(certificate = at.key, error = reason, "cannot issue a certificate; will retry");
         let failure = Failure { reason, retry_after: client.retry_after() };
         let stored = self.change(at, |certificate, _| {
             certificate.request.get_or_insert_default().failure = Some(failure.clone());
         });
         // It is rejected until every controller has been upgraded.
         if let Err(error) = stored.await {
-            tracing::debug!(certificate = at.1, error = %chain(&error), "cannot store a failure reason");
+            tracing::debug!(certificate = at.key, error = %chain(&error), "cannot store a failure reason");
         }
         Err(error)
     }
@@ -180,7 +155,7 @@ impl Issuing {
         let issued = order.poll_certificate(&PATIENCE).await?;
         let (body, above) = first(&issued);
         let read = fit(body, above, key.serialize_pem()).map_err(|error| Error::Unusable(error.message))?;
-        let sealed_key = self.issuer.key.seal(&seal_of(&at.1), &read.key_pem, &self.issuer.entropy);
+        let sealed_key = self.key().seal(&seal_of(&at.key), &read.key_pem, self.entropy());
         self.change(at, |certificate, now| {
             certificate.spec = Wire::new(read.spec.clone());
             certificate.body_pem.clone_from(&read.body_pem);
@@ -192,7 +167,7 @@ impl Issuing {
             request.failure = None;
         })
         .await?;
-        tracing::info!(certificate = at.1, "a certificate was issued");
+        tracing::info!(certificate = at.key, "a certificate was issued");
         Ok(())
     }
 
@@ -203,20 +178,20 @@ impl Issuing {
             request.proofs.insert(token.to_owned(), proof.to_owned());
         })
         .await?;
-        let region = self.feed.view().in_region(at.0.as_ref()).scope().region.clone();
+        let region = self.job.feed.view().in_region(at.region.as_ref()).scope().region.clone();
         let knowing = async {
-            while !self.issuer.heard.has_proof(&region, token) {
+            while !self.job.heard.has_proof(&region, token) {
                 sleep(SPREAD_LOOK).await;
             }
         };
         if timeout(SPREAD, knowing).await.is_err() {
-            tracing::info!(certificate = at.1, "not all proxies have received the ACME challenge");
+            tracing::info!(certificate = at.key, "not all proxies have received the ACME challenge");
         }
         Ok(())
     }
 
-    fn find(&self, (region, id): &At) -> Option<Certificate> {
-        let view = self.feed.view().in_region(region.as_ref());
+    fn find(&self, At { region, key: id }: &At) -> Option<Certificate> {
+        let view = self.job.feed.view().in_region(region.as_ref());
         view.certificates().find(|certificate| certificate.id == *id).cloned()
     }
 
@@ -230,13 +205,13 @@ impl Issuing {
         loop {
             let before = self.find(at).ok_or(Error::Gone)?;
             let mut next = before.clone();
-            how(&mut next, self.proposer.now());
+            how(&mut next, self.job.now());
             if next == before {
                 return Ok(());
             }
             next.generation += 1;
-            let put = Command::Acm(acm::Command::Put(Box::new(next))).in_region(at.0.as_ref());
-            match self.proposer.propose(put).await {
+            let put = Command::Acm(acm::Command::Put(Box::new(next))).in_region(at.region.as_ref());
+            match self.job.proposer.propose(put).await {
                 Err(ProposeError::Rejected(Rejection::Stale { .. })) if races < RACES => {
                     races += 1;
                     sleep(SPREAD_LOOK).await;

@@ -8,16 +8,15 @@ use berth_model::acm::{self, CA_SEAL, Certificate, PrivateCa, seal_of};
 use berth_model::command::{Command, Rejection};
 use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
-use berth_model::state::State;
+use berth_model::state::{State, View};
 use berth_process::telemetry::chain;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use tokio::time::{sleep, timeout};
 
 use super::read::fit;
-use crate::client::Job;
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
 use crate::proposer::ProposeError;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -44,39 +43,53 @@ enum Error {
     Propose(#[from] ProposeError),
 }
 
-/// Runs for as long as this controller leads.
-pub(crate) async fn run(job: Job) {
-    let mut views = job.feed.views();
-    loop {
-        // The guard must be dropped before `now` borrows the same channel.
-        let view = views.borrow_and_update().clone();
-        let now = job.proposer.now();
-        let mut pause = PAUSE;
-        for region in view.every_region() {
-            for certificate in region.certificates().filter(|it| it.is_private() && it.is_due(now)) {
-                match issue(&job, region, certificate).await {
-                    Ok(()) | Err(Error::Propose(ProposeError::Rejected(Rejection::Stale { .. }))) => {}
-                    Err(error @ Error::Propose(_)) => {
-                        tracing::debug!(certificate = certificate.id, error = %chain(&error), "will issue again");
-                        pause = RETRY;
-                    }
-                    Err(error) => {
-                        tracing::warn!(certificate = certificate.id, error = %chain(&error), "cannot issue a certificate");
-                        pause = PERIOD;
-                    }
-                }
-            }
+/// The job that signs the certificates which are due.
+pub(super) struct Signer(Job);
+
+impl Worker for Signer {
+    type Key = At<String>;
+
+    fn new(job: &Job) -> Self {
+        Self(job.clone())
+    }
+
+    fn settings(&self) -> Settings {
+        Settings {
+            on_change: Some(PAUSE),
+            backoff: (PERIOD, PERIOD),
+            ..Settings::new("private-certificate", PERIOD)
         }
-        sleep(pause).await;
-        if matches!(timeout(PERIOD, views.changed()).await, Ok(Err(_))) {
-            return;
+    }
+
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| due(state, now).map(|certificate| certificate.id.clone()).collect())
+    }
+
+    async fn round(&self, At { region, key: id }: Self::Key, now: Timestamp) -> Outcome {
+        let state = self.0.feed.view().in_region(region.as_ref());
+        let Some(certificate) = due(&state, now).find(|certificate| certificate.id == id) else {
+            return Outcome::quiescent("the certificate is not due");
+        };
+        match issue(&self.0, &state, certificate).await {
+            Ok(()) | Err(Error::Propose(ProposeError::Rejected(Rejection::Stale { .. }))) => {
+                Outcome::done(1, "signed a certificate")
+            }
+            Err(error @ Error::Propose(_)) => Outcome::failed(chain(&error)).wake_in(RETRY),
+            Err(error) => {
+                tracing::warn!(certificate = id, error = %chain(&error), "cannot issue a certificate");
+                Outcome::failed(chain(&error))
+            }
         }
     }
 }
 
+fn due(state: &State, now: Timestamp) -> impl Iterator<Item = &Certificate> {
+    state.certificates().filter(move |certificate| certificate.is_private() && certificate.is_due(now))
+}
+
 /// Without a CA it only creates that. The change of the state then starts the next round.
 async fn issue(job: &Job, region: &State, certificate: &Certificate) -> Result<(), Error> {
-    let (shared, view, now) = (job.handlers.shared(), job.feed.view(), job.proposer.now());
+    let (shared, view, now) = (job.handlers.shared(), job.feed.view(), job.now());
     let seal = |subject: &str, key: &str| shared.authenticator.seal(subject, key, &shared.parts.entropy);
     let Some(ca) = view.private_ca() else {
         let (certificate_pem, key_pem) = create(view.cluster_id(), now)?;

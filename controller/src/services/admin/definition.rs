@@ -13,6 +13,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
+    jobs: &[],
 };
 
 request_scope! {

@@ -49,7 +49,7 @@ pub(super) async fn watch(
         let _slot = slot;
         let mut told = Told::default();
         while request.follow || told.0 < until {
-            let view = views.borrow_and_update().in_region(region.as_ref());
+            let view = views.latest().in_region(region.as_ref());
             let batch = told.next(&view, &filter)?;
             drop(view);
             match batch {

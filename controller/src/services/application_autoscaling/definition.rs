@@ -19,6 +19,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::scalable_targets_server::ScalableTargetsServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_scaling],
+    jobs: &[],
 };
 
 request_scope! {

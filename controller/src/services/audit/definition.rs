@@ -11,4 +11,5 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::audit_server::AuditServer],
     permissions: |operations| operations.any_resource(&["ListAccessActivity"]),
     reconcilers: &[],
+    jobs: &[],
 };

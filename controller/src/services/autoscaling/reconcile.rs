@@ -10,7 +10,6 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
-use tokio::sync::watch;
 
 use crate::reconcile::{At, Context, Group, row};
 
@@ -30,7 +29,7 @@ pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
 }
 
 impl Group for Groups {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.0.status()]
     }
 

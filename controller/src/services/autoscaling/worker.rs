@@ -1,38 +1,33 @@
-//! The leader's background job that calls machine drivers. It keeps nothing: a new leader resumes each call from the state.
+//! The jobs that call machine drivers. A new leader resumes each call from the state, and calls in progress are killed when a term ends.
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_driver::{Code, Drivers};
+use berth_driver::{Code, Drivers, Verb};
 use berth_model::autoscaling::driver::{ErrorCode, Failure};
 use berth_model::autoscaling::limits::MESSAGE_BYTES;
 use berth_model::command::{Command, Outcome};
-use berth_process::shutdown::Shutdown;
-use futures::StreamExt as _;
-use futures::future::{join_all, join3};
-use futures::stream::FuturesUnordered;
-use tokio::time::sleep;
+use berth_model::core::time::Timestamp;
 
-use self::machine::{Job, Work};
+pub(super) use self::catalog::Catalogs;
+pub(super) use self::machine::Machines;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, Shared};
+use crate::api::handlers::Shared;
+use crate::job::Job;
+use crate::proposer::Proposer;
 
 mod catalog;
 mod machine;
 
-/// How often the machines are scanned for calls to repeat, and the pause after a write has failed.
+/// How often machines and drivers are scanned for calls that are due, and the pause after a write has failed.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The pause after a scan, so that a busy cluster does not cause one for each log entry.
-const SCAN_PAUSE: Duration = Duration::from_millis(50);
-/// Calls of one kind that run at a time for each driver, so that one which hangs delays no other.
-const CALLS: usize = 32;
+/// What a round may take beyond its driver calls. It covers the wait for a machine that is stopping.
+const ROUND_MARGIN: Duration = Duration::from_secs(600);
 
-/// See the module.
-#[derive(Clone)]
-pub(crate) struct Worker {
+/// What both jobs need to call drivers and record the results.
+struct Calls {
     shared: Arc<Shared>,
+    proposer: Proposer,
     drivers: Drivers,
 }
 
@@ -52,67 +47,25 @@ fn failure(error: &berth_driver::Error) -> Failure {
     Failure { code, message, retry_after_s: error.retry_after }
 }
 
-// === impl Worker ===
+// === impl Calls ===
 
-impl Worker {
-    pub(crate) fn new(handlers: &Handlers, drivers: Drivers) -> Self {
-        Self { shared: Arc::clone(handlers.shared()), drivers }
+impl Calls {
+    fn new(job: &Job) -> Self {
+        let shared = Arc::clone(job.handlers.shared());
+        Self { shared, proposer: job.proposer.clone(), drivers: job.drivers.clone() }
     }
 
-    /// Runs for one leader's term. Calls that are in progress at its end are killed.
-    pub(crate) async fn run(self, epoch: Shutdown) -> Result<(), Infallible> {
-        let catalogs = join_all(self.drivers.iter().map(|driver| Box::pin(self.watch(driver))));
-        let all = join3(catalogs, self.forget_drivers(), self.serve_machines());
-        epoch.token().run_until_cancelled(Box::pin(all)).await;
-        Ok(())
+    fn now(&self) -> Timestamp {
+        self.proposer.now()
     }
 
-    async fn serve_machines(&self) {
-        let mut views = self.shared.parts.consensus.views();
-        let (mut running, mut jobs) = (BTreeMap::new(), FuturesUnordered::new());
-        loop {
-            for job in self.due(&mut running) {
-                jobs.push(Box::pin(async move {
-                    if let Err(error) = self.work(&job).await {
-                        tracing::debug!(%error, machine = job.machine.id, "a step of a machine was not recorded");
-                        sleep(PERIOD).await;
-                    }
-                    job.machine.id.clone()
-                }));
-            }
-            let changed = async {
-                sleep(SCAN_PAUSE).await;
-                matches!(tokio::time::timeout(PERIOD, views.changed()).await, Ok(Err(_)))
-            };
-            tokio::select! {
-                // Cancel-safe: jobs stay in their set, and the next scan reads the newest view.
-                Some(id) = jobs.next() => {
-                    running.remove(&id);
-                }
-                has_ended = changed => if has_ended { return },
-            }
-        }
-    }
-
-    /// The jobs to start, which are added to `running`. A machine has at most one at a time.
-    fn due(&self, running: &mut BTreeMap<String, (String, Work)>) -> Vec<Job> {
-        let (whole, now, mut due) = (self.shared.parts.consensus.view(), self.shared.now(), Vec::new());
-        let mut calls: BTreeMap<(String, Work), usize> = BTreeMap::new();
-        running.values().for_each(|kind| *calls.entry(kind.clone()).or_default() += 1);
-        for region in whole.every_region() {
-            for machine in region.asg().machines().filter(|machine| !running.contains_key(&machine.id)) {
-                let Some(work) = Work::due(machine, &whole, now) else { continue };
-                let calls = calls.entry((machine.spec.driver.clone(), work)).or_default();
-                if *calls < CALLS {
-                    *calls += 1;
-                    due.push(Job { region: region.region().cloned(), machine: Arc::clone(machine), work });
-                }
-            }
-        }
-        running.extend(
-            due.iter().map(|job| (job.machine.id.clone(), (job.machine.spec.driver.clone(), job.work))),
-        );
-        due
+    /// Longer than one call of each verb, so that a driver's own timeouts come first.
+    fn round_timeout(&self) -> Duration {
+        let verbs = [Verb::Describe, Verb::List, Verb::Get, Verb::Create, Verb::Delete, Verb::Console];
+        let total = |driver: &berth_driver::Driver| {
+            verbs.iter().fold(ROUND_MARGIN, |sum, verb| sum.saturating_add(driver.timeout(*verb)))
+        };
+        self.drivers.iter().map(total).max().unwrap_or(ROUND_MARGIN)
     }
 
     /// Proposes a command and waits until it is applied here. Returns whether it changed anything.

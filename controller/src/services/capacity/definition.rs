@@ -12,6 +12,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::capacity_server::CapacityServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! { global: DescribeMachineDriversRequest }

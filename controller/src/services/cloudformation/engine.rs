@@ -9,56 +9,65 @@ mod plan;
 mod runner;
 mod step;
 
-use std::collections::BTreeSet;
-use std::panic::AssertUnwindSafe;
+use std::fmt;
 use std::time::Duration;
 
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
-use tokio::time::sleep;
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
 
 use self::runner::Runner;
-use crate::client::Job;
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
 
 /// The pause after a scan, so that a busy cluster does not cause one for each log entry.
 const SCAN_PAUSE: Duration = Duration::from_millis(50);
-/// The pause before a stack whose runner failed is tried again. Other stacks continue.
-const QUARANTINE: Duration = Duration::from_secs(60);
+/// The pause before a stack whose runner failed is tried again.
+const RETRY: Duration = Duration::from_secs(60);
 
-/// Runs for one leader's term.
-pub(crate) async fn run(job: Job) {
-    let (mut views, mut running, mut runners) = (job.feed.views(), BTreeSet::new(), FuturesUnordered::new());
-    loop {
-        let whole = views.borrow_and_update().clone();
-        for region in whole.every_region() {
-            for stack in region.stacks().stacks().filter(|stack| stack.running().is_some()) {
-                if running.insert(stack.id.clone()) {
-                    let runner = Runner::new(job.clone(), region.region().cloned(), stack.id.clone());
-                    runners.push(Box::pin(guarded(runner, stack.id.clone())));
-                }
-            }
+/// See the module.
+pub(super) struct Stacks(Job);
+
+/// The id of a stack, which is its ARN.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key(String);
+
+impl Worker for Stacks {
+    type Key = At<Key>;
+
+    fn new(job: &Job) -> Self {
+        Self(job.clone())
+    }
+
+    fn settings(&self) -> Settings {
+        // A stack waits for its nested stacks, so any limit could deadlock. The quota of stacks is the bound.
+        let concurrency = usize::MAX;
+        Settings {
+            on_change: Some(SCAN_PAUSE),
+            concurrency,
+            backoff: (RETRY, RETRY),
+            ..Settings::new("stack", RETRY)
         }
-        drop(whole);
-        let changed = async {
-            sleep(SCAN_PAUSE).await;
-            views.changed().await
-        };
-        tokio::select! {
-            // Cancel-safe: runners stay in their set, and the next scan reads the newest view.
-            Some(id) = runners.next() => {
-                running.remove(&id);
+    }
+
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| {
+            let running = state.stacks().stacks().filter(|stack| stack.running().is_some());
+            running.map(|stack| Key(stack.id.clone())).collect()
+        })
+    }
+
+    async fn round(&self, At { region, key: Key(stack) }: Self::Key, _: Timestamp) -> Outcome {
+        match Runner::new(self.0.clone(), region, stack.clone()).run().await {
+            Ok(()) => Outcome::quiescent("the operation has ended"),
+            Err(error) => {
+                tracing::error!(%error, stack, "the operation of a stack cannot continue");
+                Outcome::failed(error)
             }
-            result = changed => if result.is_err() { return },
         }
     }
 }
 
-async fn guarded(runner: Runner, stack: String) -> String {
-    match AssertUnwindSafe(Box::pin(runner.run())).catch_unwind().await {
-        Ok(Ok(())) => return stack,
-        Ok(Err(error)) => tracing::error!(%error, stack, "the operation of a stack cannot continue"),
-        Err(_) => tracing::error!(stack, "the operation of a stack panicked"),
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.0.split('/').nth(1).unwrap_or(&self.0))
     }
-    sleep(QUARANTINE).await;
-    stack
 }

@@ -20,4 +20,5 @@ pub(crate) static SERVICE: Definition = Definition {
         operations.any_resource(&["LookupEvents"]);
     },
     reconcilers: &[],
+    jobs: &[],
 };

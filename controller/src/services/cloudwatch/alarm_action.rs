@@ -1,139 +1,108 @@
-//! Actions of alarms that are URLs: the leader posts there how the alarm is.
+//! The job that hands alarm actions with a URL to the outbox.
 //!
-//! A URL that does not take it is asked again, for as long as [`PATIENCE`]. Nothing outlives the leader: a new one
-//! goes on with what the log does not say is over, so whoever is told is told at least once.
+//! Older controllers do not know such deliveries. Until all have been upgraded, the job posts to the URL itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
-use berth_model::cloudwatch::{Alarm, Command as Change, Deed, is_url};
+use berth_model::cloudwatch::limits::NOTIFICATION_AGE_SECONDS;
+use berth_model::cloudwatch::{Alarm, Command as Change, Deed, NOTIFY_LEVEL, Notification, is_url};
 use berth_model::command::Command;
-use berth_model::core::id::Region;
+use berth_model::core::arn::uuid;
 use berth_model::core::time::Timestamp;
-use berth_model::state::State;
-use berth_process::clock::Clock;
-use berth_process::net::Web;
-use berth_process::shutdown::Shutdown;
-use berth_process::telemetry::chain;
+use berth_model::state::{State, View};
 use serde_json::json;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-use crate::feed::Feed;
-use crate::limits::{ALARM_POSTS, WEBHOOK_TIMEOUT};
-use crate::proposer::Proposer;
-use crate::web;
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::limits::ALARM_POSTS;
 
-/// How long a URL is tried.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// How long until it is tried again.
+/// How often the alarms are searched. A mute rule can end without a change of the state.
+const RESYNC: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
-/// How often the state is looked through for alarms that changed.
-const LOOK: Duration = Duration::from_millis(500);
 
-/// What a URL is to be told.
-#[derive(Clone, Debug, PartialEq)]
-struct Post {
-    region: Option<Region>,
-    deed: Deed,
-    body: String,
+/// See the module.
+pub(super) struct AlarmActions(Job);
+
+/// One URL of an alarm, for the state that began at `since`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    alarm: String,
+    since: Timestamp,
+    url: String,
 }
 
-/// By what posts are told apart.
-type Key = (Option<Region>, String, Timestamp, String);
+// === impl AlarmActions ===
 
-/// Tells every URL that waits, for as long as this controller leads.
-pub(crate) async fn run(
-    feed: Feed,
-    proposer: Proposer,
-    web: Web,
-    clock: Clock,
-    epoch: Shutdown,
-) -> Result<(), std::convert::Infallible> {
-    // When each was tried first, and when it is tried again; none while it is being told.
-    let mut due: BTreeMap<Key, (Instant, Option<Instant>)> = BTreeMap::new();
-    let mut under_way = JoinSet::new();
-    loop {
-        let now = Timestamp::from_unix_ms(clock.unix_ms());
-        let posts: Vec<Post> = feed.view().every_region().flat_map(|region| posts(region, now)).collect();
-        let keys: BTreeSet<Key> = posts.iter().map(Post::key).collect();
-        due.retain(|key, (_, at)| at.is_none() || keys.contains(key));
-        for post in posts {
-            let now = Instant::now();
-            let (first, next) = due.get(&post.key()).copied().unwrap_or((now, Some(now)));
-            if next.is_some_and(|next| next <= now) && under_way.len() < ALARM_POSTS {
-                due.insert(post.key(), (first, None));
-                let is_last = now - first >= PATIENCE;
-                under_way.spawn(attend(post, is_last, proposer.clone(), web.clone()));
-            }
-        }
-        tokio::select! {
-            biased;
-            // Cancel-safe: the token stays cancelled. What is under way ends with the set.
-            () = epoch.token().cancelled() => return Ok(()),
-            // Cancel-safe: a task that ended stays in the set until it is taken out.
-            Some(ended) = under_way.join_next(), if !under_way.is_empty() => {
-                if let Ok(key) = ended && let Some((_, next)) = due.get_mut(&key) {
-                    *next = Some(Instant::now() + RETRY);
-                }
-            }
-            () = tokio::time::sleep(LOOK) => {}
+impl Worker for AlarmActions {
+    type Key = At<Key>;
+
+    fn new(job: &Job) -> Self {
+        Self(job.clone())
+    }
+
+    fn settings(&self) -> Settings {
+        Settings {
+            concurrency: ALARM_POSTS,
+            backoff: (RETRY, RETRY),
+            ..Settings::new("alarm-action", RESYNC)
         }
     }
+
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| due(state, state.cloudwatch().alarms(), now))
+    }
+
+    async fn round(&self, At { region, key }: Self::Key, now: Timestamp) -> Outcome {
+        let (job, view) = (&self.0, self.0.feed.view());
+        let state = view.in_region(region.as_ref());
+        let alarm = state.cloudwatch().alarm(&key.alarm);
+        let Some(alarm) = alarm.filter(|alarm| due(&state, [*alarm], now).contains(&key)) else {
+            return Outcome::quiescent("the action is no longer due");
+        };
+        let body = event(&state, alarm, key.since);
+        let token = uuid(job.handlers.shared().parts.entropy.u128());
+        let Key { alarm, since, url } = key;
+        let change = if view.level() >= NOTIFY_LEVEL {
+            Change::Notify(Notification { alarm, since, url, token, body })
+        } else {
+            let may_retry = now.since(since).as_secs() < u64::from(NOTIFICATION_AGE_SECONDS);
+            let failure = match job.web.notify(&url, body, &token).await {
+                Ok(()) => String::new(),
+                Err((failure, wait)) if may_retry => return Outcome::failed(failure).not_before(wait),
+                Err((failure, _)) => failure,
+            };
+            Change::NoteAction(Deed { alarm, since, action: url, failure })
+        };
+        match job.proposer.propose(state.addressed(Command::Cloudwatch(Box::new(change)))).await {
+            Ok(_) => Outcome::done(1, "sent a notification"),
+            Err(error) => Outcome::failed(format!("cannot record a notification: {error}")),
+        }
+    }
 }
 
-/// Tells it once, and notes in the log that it is over, if it is.
-async fn attend(post: Post, is_last: bool, proposer: Proposer, web: Web) -> Key {
-    let told =
-        tokio::time::timeout(WEBHOOK_TIMEOUT, web::ask(&web, &post.deed.action, Some(post.body.clone())));
-    let failure = match told.await {
-        Ok(Ok((status, _))) if status.is_success() => String::new(),
-        Ok(Ok((status, _))) => format!("it responded with {status}"),
-        Ok(Err(error)) => chain(&error).to_string(),
-        Err(_elapsed) => format!("no response in {WEBHOOK_TIMEOUT:?}"),
-    };
-    if !failure.is_empty() && !is_last {
-        let (url, alarm) = (&post.deed.action, &post.deed.alarm);
-        tracing::info!(%url, %alarm, %failure, "cannot deliver an alarm notification; retrying");
-        return post.key();
-    }
-    let key = post.key();
-    let note = Command::Cloudwatch(Box::new(Change::NoteAction(Deed { failure, ..post.deed })));
-    if let Err(error) = proposer.propose(note.in_region(post.region.as_ref())).await {
-        tracing::info!(%error, "cannot record a delivered alarm notification; sending it again");
-    }
-    key
-}
-
-// === impl Post ===
-
-impl Post {
-    fn key(&self) -> Key {
-        (self.region.clone(), self.deed.alarm.clone(), self.deed.since, self.deed.action.clone())
+/// It leaves out the URL, which may hold a secret.
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.alarm)
     }
 }
 
-/// What is to be told in a region.
-fn posts(view: &State, now: Timestamp) -> Vec<Post> {
-    let mut posts = Vec::new();
-    let muted = std::cell::LazyCell::new(|| view.cloudwatch().muted(now));
-    for alarm in view.cloudwatch().alarms().filter(|alarm| alarm.is_enabled) {
+/// The URLs that these alarms have to notify now.
+fn due<'a>(state: &State, alarms: impl IntoIterator<Item = &'a Alarm>, now: Timestamp) -> Vec<Key> {
+    let mut keys = Vec::new();
+    let muted = std::cell::LazyCell::new(|| state.cloudwatch().muted(now));
+    for alarm in alarms.into_iter().filter(|alarm| alarm.is_enabled) {
         let Some(since) = alarm.standing.since else { continue };
         let mut urls = alarm.open_actions().filter(|action| is_url(action)).peekable();
         let is_quiet = || {
             muted.contains_key(alarm.name.as_str())
-                || view.cloudwatch().suppressed_by(alarm, view.scope(), now).is_some()
+                || state.cloudwatch().suppressed_by(alarm, state.scope(), now).is_some()
         };
-        if urls.peek().is_none() || is_quiet() {
-            continue;
+        if urls.peek().is_some() && !is_quiet() {
+            keys.extend(urls.map(|url| Key { alarm: alarm.name.clone(), since, url: url.clone() }));
         }
-        posts.extend(urls.map(|url| Post {
-            region: view.region().cloned(),
-            deed: Deed { alarm: alarm.name.clone(), since, action: url.clone(), failure: String::new() },
-            body: event(view, alarm, since),
-        }));
     }
-    posts
+    keys
 }
 
 /// As CloudWatch tells EventBridge. Source: CloudWatch user guide, "Alarm events and EventBridge".

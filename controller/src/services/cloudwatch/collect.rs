@@ -3,22 +3,23 @@
 use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
-use berth_model::state::State;
-use berth_process::clock::Clock;
+use berth_model::state::{State, View};
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
 use futures::future::join_all;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use parking_lot::Mutex;
+use tokio::time::timeout;
 use tracing::warn;
 
 use self::load_balancers::Counted;
 use self::points::Points;
 use self::usage::Minute;
+use crate::compute;
+use crate::job::{Everything, Job, Outcome, Settings, Worker};
 use crate::limits::METRIC_BATCH_BYTES;
 use crate::raft::Consensus;
 use crate::samples::Samples;
 use crate::store::metrics::{MetricStore, minute};
-use crate::traffic::Heard;
 
 mod clusters;
 mod groups;
@@ -42,40 +43,44 @@ pub(crate) struct Seen {
     invocations: rules::Invocations,
 }
 
-/// Looks for as long as this is polled; on a controller that does not lead nothing comes of it.
-pub async fn observe(store: MetricStore, consensus: Consensus, samples: Samples, heard: Heard, clock: Clock) {
-    let mut ticks = interval(PERIOD);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut seen = Seen::default();
-    loop {
-        ticks.tick().await;
-        if !consensus.leadership().borrow().is_leader {
-            seen = Seen::default();
-            continue;
-        }
-        let now = minute(Timestamp::from_unix_ms(clock.unix_ms()));
-        let view = consensus.view();
-        // A look at tens of thousands of tasks takes too long for the threads that run consensus.
-        let (samples, heard) = (samples.clone(), heard.clone());
-        let looking = tokio::task::spawn_blocking(move || {
-            let reports = heard.totals(now != seen.current.number);
+/// The job that samples usage and traffic, and stores each finished minute on all controllers.
+pub(super) struct Collector {
+    job: Job,
+    seen: Mutex<Seen>,
+}
+
+impl Worker for Collector {
+    type Key = Everything;
+
+    fn new(job: &Job) -> Self {
+        Self { job: job.clone(), seen: Mutex::default() }
+    }
+
+    fn settings(&self) -> Settings {
+        Settings::new("metrics", PERIOD)
+    }
+
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
+        vec![Everything]
+    }
+
+    async fn round(&self, _: Everything, now: Timestamp) -> Outcome {
+        let (job, now, mut seen) = (self.job.clone(), minute(now), std::mem::take(&mut *self.seen.lock()));
+        let (seen, points) = compute::run(move || {
+            let (view, reports) = (job.feed.view(), job.heard.totals(now != seen.current.number));
             let points = seen.end(now, &view, &reports);
-            seen.look(&view, &samples, &reports);
+            seen.look(&view, &job.samples, &reports);
             (seen, points)
-        });
-        let points;
-        (seen, points) = match looking.await {
-            Ok(looked) => looked,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_shutting_down) => return,
-        };
-        if let Some(points) = points {
-            let request = peer::StoreMetricsRequest { points, is_whole: true };
-            let left_out = spread(&store, &consensus, request).await;
-            if left_out > 0 {
-                warn!(left_out, "metric limit reached; dropping new metrics");
-            }
+        })
+        .await;
+        *self.seen.lock() = seen;
+        let Some(points) = points else { return Outcome::quiescent("took a sample") };
+        let request = peer::StoreMetricsRequest { points, is_whole: true };
+        let left_out = self.job.handlers.shared().parts.metrics.put(request).await;
+        if left_out > 0 {
+            warn!(left_out, "metric limit reached; dropping new metrics");
         }
+        Outcome::quiescent("stored a minute")
     }
 }
 

@@ -4,6 +4,7 @@ use berth_proto::cloudwatch::v1 as pb;
 
 use super::reconcile;
 use crate::api::scope::request_scope;
+use crate::job;
 use crate::services::definition::{AwsService, Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -23,6 +24,11 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_alarms],
+    jobs: &[
+        job::start::<super::alarm_action::AlarmActions>,
+        job::start::<super::collect::Collector>,
+        job::start::<super::remote_write::RemoteWrite>,
+    ],
 };
 
 request_scope! {

@@ -10,7 +10,6 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
-use tokio::sync::watch;
 
 use crate::reconcile::{At, Context, Everything, Group, once, row};
 
@@ -25,7 +24,7 @@ pub(super) fn start_alarms(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
 }
 
 impl Group for Alarms {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.0.status()]
     }
 

@@ -1,92 +1,77 @@
-//! The background jobs of the registry. They keep no progress.
+//! The background work of the registry. It keeps no progress.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
+use berth_model::core::time::Timestamp;
 use berth_model::ecr::{Command, plan};
-use berth_model::state::State;
-use berth_process::shutdown::Shutdown;
+use berth_model::state::{State, View};
 use tokio::time::sleep;
 
-use super::content::{Content, Error};
+use super::content::Content;
 use crate::api::handlers::Handlers;
+use crate::compute;
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
 
 /// The time between two garbage collections, unless the grace period is shorter.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// See the module.
-#[derive(Clone)]
-pub(crate) struct Worker(Content);
+/// The job that applies the lifecycle policy of each repository, and removes the layers that no image uses.
+pub(super) struct Collector(Content);
 
-// === impl Worker ===
+/// Records this controller's registry host in every region with repositories, so that hosts recognise its
+/// `repositoryUri`. Runs on every controller.
+pub(crate) async fn announce(handlers: Handlers) {
+    let (content, parts) = (Content::of(&handlers), &handlers.shared().parts);
+    let lacks_host =
+        |region: &State| !region.ecr().is_empty() && !region.ecr().hosts.contains(&parts.registry_host);
+    let mut views = parts.consensus.views();
+    while let Ok(view) = views.wait_for(|view| view.every_region().any(lacks_host)).await {
+        let Some(region) = view.every_region().find(|region| lacks_host(region)) else { continue };
+        let command = Command::AddHost(parts.registry_host.clone());
+        if let Err(error) = content.propose(&view.in_region(region.region()), command).await {
+            tracing::debug!(%error, "cannot record the registry host");
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
 
-impl Worker {
-    pub(crate) fn new(handlers: &Handlers) -> Self {
-        Self(Content::of(handlers))
+// === impl Collector ===
+
+impl Worker for Collector {
+    type Key = At<String>;
+
+    fn new(job: &Job) -> Self {
+        Self(Content::of(&job.handlers))
     }
 
-    /// Collects garbage for one leader's term.
-    pub(crate) async fn collect(self, epoch: Shutdown) -> Result<(), Infallible> {
-        let grace = self.0.0.parts.blobs.grace();
-        let repeat = async {
-            loop {
-                sleep(grace.clamp(RETRY_INTERVAL, COLLECT_INTERVAL)).await;
-                if let Err(error) = self.collect_once(grace).await {
-                    tracing::debug!(%error, "garbage collection of images was interrupted");
-                }
-            }
-        };
-        epoch.token().run_until_cancelled(repeat).await;
-        Ok(())
+    fn settings(&self) -> Settings {
+        let interval = self.0.0.parts.blobs.grace().clamp(RETRY_INTERVAL, COLLECT_INTERVAL);
+        // It is never urgent, and must leave threads for the planners.
+        Settings { concurrency: 2, ..Settings::new("image-expiry", interval) }
     }
 
-    /// Records this controller's registry host in every region with repositories, so that hosts recognise its
-    /// `repositoryUri`. Runs on every controller.
-    pub(crate) async fn announce(self) {
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| state.ecr().repositories.keys().cloned().collect())
+    }
+
+    async fn round(&self, At { region, key: name }: Self::Key, now: Timestamp) -> Outcome {
         let parts = &self.0.0.parts;
-        let lacks_host =
-            |region: &State| !region.ecr().is_empty() && !region.ecr().hosts.contains(&parts.registry_host);
-        let mut views = parts.consensus.views();
-        loop {
-            let deployment = views.borrow_and_update().clone();
-            let Some(region) = deployment.every_region().find(|region| lacks_host(region)) else {
-                drop(deployment);
-                if views.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            };
-            let command = Command::AddHost(parts.registry_host.clone());
-            if let Err(error) = self.0.propose(&deployment.in_region(region.region()), command).await {
-                tracing::debug!(%error, "cannot record the registry host");
-                sleep(RETRY_INTERVAL).await;
-            }
-        }
-    }
-
-    async fn collect_once(&self, grace: Duration) -> Result<(), Error> {
-        let (deployment, now) = (self.0.0.parts.consensus.view(), self.0.0.now());
-        if deployment.every_region().all(|region| region.ecr().is_empty()) {
-            return Ok(());
-        }
-        // A large registry takes too long for the threads that run consensus.
-        let planning = tokio::task::spawn_blocking(move || {
-            let mut planned = Vec::new();
-            for region in deployment.every_region() {
-                for repository in region.ecr().repositories.values() {
-                    let commands = plan::collect(repository, region, now, grace).into_iter();
-                    planned.extend(commands.map(|command| (deployment.in_region(region.region()), command)));
-                }
-            }
-            planned
-        });
-        for (view, command) in planning.await.unwrap_or_default() {
+        let (state, grace) = (parts.consensus.view().in_region(region.as_ref()), parts.blobs.grace());
+        let (commands, state) = compute::run(move || {
+            let repository = state.ecr().repositories.get(&name);
+            (repository.map(|it| plan::collect(it, &state, now, grace)).unwrap_or_default(), state)
+        })
+        .await;
+        let count = commands.len();
+        for command in commands {
             if let Command::ExpireImages { repository, images } = &command {
                 tracing::info!(repository, count = images.len(), "expiring images");
             }
-            self.0.propose(&view, command).await?;
+            if let Err(error) = self.0.propose(&state, command).await {
+                return Outcome::failed(error);
+            }
         }
-        Ok(())
+        Outcome::done(count, "")
     }
 }

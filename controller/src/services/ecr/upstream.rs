@@ -98,11 +98,7 @@ pub(crate) fn challenge_parameter<'a>(challenge: &'a str, name: &str) -> Option<
 impl Upstream {
     pub(super) fn new(shared: &Shared, rule: &CacheRule, view: &State) -> Result<Self, Failure> {
         let credentials = rule.credential_arn.as_ref().map(|secret| token::credentials(shared, secret, view));
-        let client = Client::builder()
-            .tls_backend_preconfigured(shared.parts.web.tls_config())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
-            .user_agent(concat!("berth/", env!("CARGO_PKG_VERSION")));
+        let client = shared.parts.web.builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT);
         Ok(Self {
             client: client.build()?,
             origin: rule.origin(),

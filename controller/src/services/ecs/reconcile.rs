@@ -15,7 +15,6 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
-use tokio::sync::watch;
 
 use crate::reconcile::{At, Context, Everything, Group, once, row};
 
@@ -49,7 +48,7 @@ pub(super) fn start_all(context: &Context, shutdown: &Shutdown) -> Box<dyn Group
 }
 
 impl Group for Ecs {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.services.status(), self.queues.status(), self.instances.status(), self.drains.status()]
     }
 

@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::classic_load_balancers_server::ClassicLoadBalancersServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! {

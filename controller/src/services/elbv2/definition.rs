@@ -25,6 +25,7 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_traffic, reconcile::start_addresses],
+    jobs: &[],
 };
 
 request_scope! {

@@ -22,7 +22,8 @@ use super::limits::{ATTEMPT_TIMEOUT, CAPACITY_WAIT};
 use super::permissions;
 use super::webhook::{self, Tokens};
 use crate::api::authorization::{Resource, resources, service_role};
-use crate::client::{Caller, Failure, Job};
+use crate::client::{Caller, Failure};
+use crate::job::Job;
 use crate::services::sns;
 
 /// The error code for a cluster that has no container instances.
@@ -76,7 +77,7 @@ impl Courier {
             Err(_elapsed) => transient("Timeout", format!("No response within {ATTEMPT_TIMEOUT:?}.")).into(),
         };
         let jitter = self.job.handlers.shared().parts.entropy.below(250);
-        setback.judge(delivery, now(&self.job), jitter)
+        setback.judge(delivery, self.job.now(), jitter)
     }
 
     /// Returns the ARNs of the tasks that it started.
@@ -111,8 +112,11 @@ impl Courier {
             Destination::Api { arn, path, headers, query } => {
                 call.check_role("events:InvokeApiDestination", permissions::destination(arn, &call.there))?;
                 let request = webhook::Request { arn, path, headers, query, input: &input, delivery };
-                let sent = webhook::send(job, &self.tokens, &call.there, request).await;
-                sent.map_err(|(failure, wait)| Setback { failure, wait, horizon: None })?;
+                webhook::send(job, &self.tokens, &call.there, request).await?;
+            }
+            Destination::Url(url) => {
+                let sent = job.web.notify(url, input.into_owned(), &delivery.token).await;
+                sent.map_err(|(failure, wait)| (transient("NotDelivered", failure), wait))?;
             }
             Destination::Topic(arn) => {
                 let role = target.role_arn.as_deref();
@@ -134,7 +138,7 @@ impl Call<'_> {
     fn name(&self) -> &str {
         match self.origin {
             Origin::Rule { rule, .. } => &rule.name,
-            Origin::Schedule { name, .. } | Origin::Subscription(name) => name,
+            Origin::Schedule { name, .. } | Origin::Subscription(name) | Origin::Alarm { name, .. } => name,
         }
     }
 
@@ -152,7 +156,7 @@ impl Call<'_> {
     fn check_role(&self, action: &str, resource: Resource) -> Result<(), Failure> {
         let Some(role) = &self.delivery.target.role_arn else { return Ok(()) };
         self.assume()?;
-        service_role::check(role, action, resource, &self.there, &self.deployment, now(self.job))
+        service_role::check(role, action, resource, &self.there, &self.deployment, self.job.now())
             .map_err(|denial| permanent("AccessDeniedException", denial))
     }
 
@@ -203,7 +207,7 @@ impl Call<'_> {
             is_transformed.then(|| serde_json::from_str(input).ok()).flatten().unwrap_or_default();
         let message =
             fields["message"].as_str().filter(|_| !fields["timestamp"].is_null()).unwrap_or(input).to_owned();
-        let (timestamp_ms, at_ms) = (self.delivery.created_at.unix_ms(), now(self.job).unix_ms());
+        let (timestamp_ms, at_ms) = (self.delivery.created_at.unix_ms(), self.job.now().unix_ms());
         let origin = (fnv128(self.delivery.token.as_bytes()) >> 64) as u64;
         let position =
             Position { timestamp_ms, order: timestamp_ms.unsigned_abs().saturating_mul(1_000_000), origin };
@@ -250,6 +254,12 @@ impl From<Failure> for Setback {
     }
 }
 
+impl From<(Failure, Duration)> for Setback {
+    fn from((failure, wait): (Failure, Duration)) -> Self {
+        Self { failure, wait, horizon: None }
+    }
+}
+
 impl Setback {
     /// The backoff is stretched by `jitter` thousandths, so that deliveries which failed together are not retried together.
     fn judge(self, delivery: &Delivery, now: Timestamp, jitter: u64) -> Attempt {
@@ -264,10 +274,6 @@ impl Setback {
             Attempt::Failed(problem)
         }
     }
-}
-
-fn now(job: &Job) -> Timestamp {
-    Timestamp::from_unix_ms(job.clock.unix_ms())
 }
 
 fn object(what: &str, text: &str) -> Result<Value, Failure> {

@@ -1,251 +1,245 @@
-//! The leader's job that attempts due deliveries and records the results.
+//! The leader's job that attempts due deliveries and records the results. Each queue of the outbox is a key.
 //!
-//! Each queue and each destination has its own share of the attempts, so a slow or frozen target holds up no other. A result
-//! that was not recorded when the term ends is attempted again by the next leader, with the same token.
+//! A result that was not recorded when the term ends is attempted again by the next leader, with the same token.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem, Queue, Slot};
 use berth_model::events::{Command, Settled, view};
-use berth_model::state::State;
+use berth_model::state::{State, View};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::attempt::Courier;
-use super::limits::{
-    ATTEMPTS, ATTEMPTS_PER_DESTINATION, ATTEMPTS_PER_QUEUE, GATHER, PAUSE, SETTLE_RESULTS, TICK, UNRECORDED,
-};
-use crate::client::Job;
-use crate::proposer::Proposer;
+use super::gate::{Gate, Permit, Priority};
+use super::limits::{ATTEMPTS_PER_QUEUE, GATHER, PAUSE, RESYNC, SETTLE_RESULTS, TICK};
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::proposer::ProposeError;
 
-const SECOND: Duration = Duration::from_secs(1);
-
-/// A queue of a region.
-type Key = (Option<Region>, Origin);
-
-/// The result of an attempt in a region.
-type Finished = (Option<Region>, Settled);
-
-/// Decides which deliveries are attempted now. It does no I/O.
-#[derive(Default)]
-struct Shares {
-    lanes: BTreeMap<Key, Lane>,
-    /// By ARN.
-    loads: BTreeMap<String, Load>,
-    running: usize,
-    /// Results that are not being recorded yet.
-    finished: VecDeque<Finished>,
+/// See the module.
+pub(super) struct Dispatcher {
+    job: Job,
+    courier: Arc<Courier>,
+    gate: Gate,
 }
 
-/// What is in progress for one queue.
+/// A queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key(Origin);
+
+/// Decides which deliveries of one queue are attempted during a round. It does no I/O.
 #[derive(Default)]
 struct Lane {
     /// Being attempted, or waiting for the result to be recorded.
     taken: BTreeSet<Slot>,
     running: usize,
-    /// Set while its last attempt is to be retried: when the next may start.
-    resumes_at: Option<Instant>,
+    /// How many attempts may run: one to probe a failing queue, and none after an attempt that will be retried.
+    limit: usize,
+    /// Results that are not being recorded yet.
+    finished: Vec<Settled>,
+    last_problem: Option<Problem>,
 }
 
-/// What is in progress at one destination.
-#[derive(Default)]
-struct Load {
-    running: usize,
-    /// The start of the current second, and the attempts in it.
-    window: Option<(Instant, u32)>,
-}
+// === impl Dispatcher ===
 
-/// An attempt to start.
-struct Start {
-    key: Key,
-    slot: Slot,
-    delivery: Arc<Delivery>,
-}
+impl Worker for Dispatcher {
+    type Key = At<Key>;
 
-/// Delivers until the term ends.
-pub(crate) async fn run(job: Job) {
-    let (courier, mut views) = (Arc::new(Courier::new(job.clone())), job.feed.views());
-    let (mut shares, mut attempts, mut recording) = (Shares::default(), JoinSet::new(), JoinSet::new());
-    let mut pruned_at = Instant::now();
-    let has_work = |view: &State| view.every_region().any(|it| !it.events().outbox.queues().is_empty());
-    loop {
-        while let Some(Ok((start, attempt))) = attempts.try_join_next() {
-            shares.finish(start, attempt, Instant::now());
+    fn new(job: &Job) -> Self {
+        Self { job: job.clone(), courier: Arc::new(Courier::new(job.clone())), gate: Gate::new() }
+    }
+
+    fn settings(&self) -> Settings {
+        // The gate limits the attempts. A round that waits there must not keep other queues from their turn.
+        let (concurrency, settings) = (usize::MAX, Settings::new("delivery", RESYNC));
+        Settings { on_change: Some(GATHER), concurrency, backoff: (PAUSE, PAUSE), ..settings }
+    }
+
+    /// Includes the queues that become due before the next resync. Their rounds set a timer.
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        self.gate.prune();
+        let is_near =
+            |queue: &Queue| queue.pending.get_min().is_some_and(|((at, _), _)| *at <= now.plus(RESYNC));
+        job::in_regions(view, |state| {
+            let queues = state.events().outbox.queues().iter();
+            queues.filter(|(_, queue)| is_near(queue)).map(|(origin, _)| Key(origin.clone())).collect()
+        })
+    }
+
+    async fn round(&self, at: Self::Key, now: Timestamp) -> Outcome {
+        let (state, origin) = (self.state(&at), &at.key.0);
+        let outbox = &state.events().outbox;
+        let Some(((due_at, _), first)) =
+            outbox.queues().get(origin).and_then(|it| it.pending.get_min()).cloned()
+        else {
+            return Outcome::quiescent("the queue is empty");
+        };
+        if due_at > now {
+            return Outcome::quiescent("the next delivery is not due yet").wake_in(due_at.since(now));
         }
-        if recording.is_empty() && !shares.finished.is_empty() {
-            let count = shares.finished.len().min(SETTLE_RESULTS);
-            recording.spawn(record(job.proposer.clone(), shares.finished.drain(..count).collect()));
-        }
-        let is_idle = attempts.is_empty() && recording.is_empty();
-        if is_idle && views.wait_for(|view| has_work(view)).await.is_err() {
-            return;
-        }
-        let now = Timestamp::from_unix_ms(job.clock.unix_ms());
-        for start in shares.take_due(&job.feed.view(), now, Instant::now()) {
-            let courier = Arc::clone(&courier);
-            attempts.spawn(async move {
-                let attempt = courier.attempt(start.key.0.as_ref(), &start.key.1, &start.delivery).await;
-                (start, attempt)
-            });
-        }
-        if pruned_at.elapsed() >= SECOND {
-            pruned_at = Instant::now();
-            shares.prune(&job.feed.view(), pruned_at);
-        }
-        tokio::select! {
-            biased;
-            // Cancel-safe: a task that ended stays in its set until it is taken out.
-            Some(Ok(recorded)) = recording.join_next() => shares.release(recorded),
-            // Cancel-safe: likewise.
-            Some(Ok((start, attempt))) = attempts.join_next() => shares.finish(start, attempt, Instant::now()),
-            // Cancel-safe: it holds nothing.
-            () = sleep(TICK) => continue,
-        }
-        sleep(GATHER).await;
+        let is_failing = outbox.status(origin).is_some_and(|status| status.is_failing);
+        let (priority, limit) =
+            if is_failing { (Priority::Low, 1) } else { (Priority::High, ATTEMPTS_PER_QUEUE) };
+        let arn = first.target.destination.arn();
+        let turn = self.gate.admit(arn, rate(arn, &state), priority);
+        drop(state);
+        let permit = job::without_timeout(turn).await;
+        self.drain(&at, Lane { limit, ..Lane::default() }, (arn, permit)).await
     }
 }
 
-/// Proposes results until they are in the log. Proposing them twice does no harm.
-async fn record(proposer: Proposer, results: Vec<Finished>) -> Vec<Finished> {
-    let mut by_region: BTreeMap<Option<&Region>, Vec<Settled>> = BTreeMap::new();
-    for (region, settled) in &results {
-        by_region.entry(region.as_ref()).or_default().push(settled.clone());
+impl Dispatcher {
+    fn state(&self, at: &At<Key>) -> View {
+        self.job.feed.view().in_region(at.region.as_ref())
     }
-    for (region, settled) in by_region {
-        let command = berth_model::command::Command::from(Command::Settle(settled)).in_region(region);
-        while let Err(error) = proposer.propose(command.clone()).await {
-            if matches!(error, crate::proposer::ProposeError::Rejected(_)) {
+
+    /// Attempts deliveries and records their results, until nothing more can be started.
+    async fn drain(&self, at: &At<Key>, mut lane: Lane, first: (&str, Permit)) -> Outcome {
+        let (mut attempts, mut recording) = (JoinSet::new(), FuturesUnordered::new());
+        let (mut first, mut commands) = (Some(first), 0);
+        loop {
+            self.start_due(at, &mut lane, first.take(), &mut attempts);
+            if recording.is_empty() && !lane.finished.is_empty() {
+                recording.push(self.record(at, std::mem::take(&mut lane.finished)));
+                commands += 1;
+            }
+            if attempts.is_empty() && recording.is_empty() {
                 break;
             }
-            tracing::info!(%error, "cannot record deliveries; retrying");
+            tokio::select! {
+                biased;
+                // Cancel-safe: a recording stays in its set until it has ended.
+                Some(recorded) = recording.next() => match recorded {
+                    Ok(slots) => lane.taken.retain(|slot| !slots.contains(slot)),
+                    Err(error) => return Outcome::failed(format!("cannot record deliveries: {error}")),
+                },
+                // Cancel-safe: likewise.
+                Some(ended) = attempts.join_next() => match ended {
+                    Ok(settled) => lane.finish(settled),
+                    Err(error) => return Outcome::failed(error),
+                },
+                // Cancel-safe: it holds nothing.
+                () = sleep(TICK), if lane.running < lane.limit => continue,
+            }
+            job::progress();
+        }
+        match lane.last_problem {
+            None => Outcome::done(commands, "delivered").wake_in(GATHER),
+            Some(Problem { code, message }) => {
+                let pause = if lane.limit == 0 { PAUSE } else { Duration::ZERO };
+                Outcome { commands, ..Outcome::failed(format!("{code}: {message}")).wake_in(pause) }
+            }
+        }
+    }
+
+    /// `first` is a permit that was waited for, with its destination.
+    fn start_due(
+        &self,
+        at: &At<Key>,
+        lane: &mut Lane,
+        mut first: Option<(&str, Permit)>,
+        attempts: &mut JoinSet<Settled>,
+    ) {
+        let (state, origin) = (self.state(at), &at.key.0);
+        let Some(queue) = state.events().outbox.queues().get(origin) else { return };
+        let admit = |arn: &str| match first.take().filter(|(waited_for, _)| *waited_for == arn) {
+            Some((_, permit)) => Some(permit),
+            None => self.gate.try_admit(arn, rate(arn, &state)),
+        };
+        for (slot, delivery, permit) in lane.take_due(origin, queue, self.job.now(), admit) {
+            let (courier, At { region, key: Key(origin) }) = (Arc::clone(&self.courier), at.clone());
+            attempts.spawn(async move {
+                let attempt = courier.attempt(region.as_ref(), &origin, &delivery).await;
+                drop(permit);
+                Settled { origin, slot, token: delivery.token.clone(), attempt }
+            });
+        }
+    }
+
+    /// Proposes results until they are in the log, so that no delivery is repeated needlessly. Proposing them twice does no harm.
+    async fn record(&self, at: &At<Key>, results: Vec<Settled>) -> Result<BTreeSet<Slot>, ProposeError> {
+        let slots = results.iter().map(|settled| settled.slot).collect();
+        let command =
+            berth_model::command::Command::from(Command::Settle(results)).in_region(at.region.as_ref());
+        loop {
+            match self.job.proposer.propose(command.clone()).await {
+                Ok(_) => break,
+                Err(error @ ProposeError::Rejected(_)) => return Err(error),
+                Err(error) => tracing::debug!(%error, "cannot record deliveries; retrying"),
+            }
             sleep(PAUSE).await;
         }
-    }
-    results
-}
-
-// === impl Shares ===
-
-impl Shares {
-    /// The deliveries to attempt now. Those that are too old go straight to the results.
-    fn take_due(&mut self, view: &State, now: Timestamp, instant: Instant) -> Vec<Start> {
-        let mut starts = Vec::new();
-        for region in view.every_region() {
-            for (origin, queue) in region.events().outbox.queues() {
-                if queue.pending.get_min().is_some_and(|((due_at, _), _)| *due_at <= now) {
-                    let key = (region.region().cloned(), origin.clone());
-                    self.take_of(&key, queue, region, (now, instant), &mut starts);
-                }
-            }
-        }
-        starts
-    }
-
-    fn take_of(
-        &mut self,
-        key: &Key,
-        queue: &Queue,
-        region: &State,
-        (now, instant): (Timestamp, Instant),
-        starts: &mut Vec<Start>,
-    ) {
-        let lane = self.lanes.entry(key.clone()).or_default();
-        for (slot, delivery) in queue.pending.iter().take_while(|((due_at, _), _)| *due_at <= now) {
-            if self.finished.len() >= UNRECORDED {
-                return;
-            }
-            if lane.taken.contains(slot) {
-                continue;
-            }
-            if now > delivery.expires_at() {
-                let age = delivery.target.retry.max_age_seconds;
-                let problem = Problem::new(
-                    "EventExpired",
-                    &format!("The event was not delivered within {age} seconds."),
-                );
-                lane.taken.insert(*slot);
-                self.finished.push_back(finished(key.clone(), *slot, delivery, Attempt::Failed(problem)));
-                continue;
-            }
-            let arn = delivery.target.destination.arn();
-            let rate = || view::destination(arn, region).map_or(u32::MAX, |it| it.rate);
-            if !lane.has_room(self.running, instant)
-                || !self.loads.entry(arn.to_owned()).or_default().admit(rate(), instant)
-            {
-                return;
-            }
-            lane.taken.insert(*slot);
-            lane.running += 1;
-            self.running += 1;
-            starts.push(Start { key: key.clone(), slot: *slot, delivery: Arc::clone(delivery) });
-        }
-    }
-
-    fn finish(&mut self, Start { key, slot, delivery }: Start, attempt: Attempt, instant: Instant) {
-        self.running -= 1;
-        if let Some(load) = self.loads.get_mut(delivery.target.destination.arn()) {
-            load.running -= 1;
-        }
-        if let Some(lane) = self.lanes.get_mut(&key) {
-            lane.running -= 1;
-            lane.resumes_at = matches!(attempt, Attempt::Retry(..)).then(|| instant + PAUSE);
-        }
-        self.finished.push_back(finished(key, slot, &delivery, attempt));
-    }
-
-    fn release(&mut self, recorded: Vec<Finished>) {
-        for (region, Settled { origin, slot, .. }) in recorded {
-            if let Some(lane) = self.lanes.get_mut(&(region, origin)) {
-                lane.taken.remove(&slot);
-            }
-        }
-    }
-
-    fn prune(&mut self, view: &State, instant: Instant) {
-        self.loads
-            .retain(|_, it| it.running > 0 || it.window.is_some_and(|(began, _)| instant - began < SECOND));
-        self.lanes.retain(|(region, origin), lane| {
-            let is_pending =
-                |it: &State| it.region() == region.as_ref() && it.events().outbox.pending(origin) > 0;
-            !lane.taken.is_empty() || view.every_region().any(is_pending)
-        });
+        sleep(GATHER).await;
+        Ok(slots)
     }
 }
 
-fn finished((region, origin): Key, slot: Slot, delivery: &Delivery, attempt: Attempt) -> Finished {
-    (region, Settled { origin, slot, token: delivery.token.clone(), attempt })
+/// Attempts a second that a destination accepts.
+fn rate(arn: &str, state: &State) -> u32 {
+    view::destination(arn, state).map_or(u32::MAX, |destination| destination.rate)
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Origin::Rule { rule, target } => write!(formatter, "rule {rule} target {target}"),
+            Origin::Schedule { group, name } => write!(formatter, "schedule {group}/{name}"),
+            Origin::Subscription(arn) => formatter.write_str(arn),
+            Origin::Alarm { name, .. } => write!(formatter, "alarm {name}"),
+        }
+    }
 }
 
 // === impl Lane ===
 
 impl Lane {
-    /// Whether it may start another attempt while `total` are running.
-    fn has_room(&self, total: usize, instant: Instant) -> bool {
-        match self.resumes_at {
-            Some(at) => self.running == 0 && at <= instant && total < ATTEMPTS / 2,
-            None if self.running == 0 => total < ATTEMPTS,
-            None => self.running < ATTEMPTS_PER_QUEUE && total < ATTEMPTS / 2,
+    /// The deliveries to attempt now, each with what `admit` gave for its destination. Those that are too old go straight to the results.
+    fn take_due<P>(
+        &mut self,
+        origin: &Origin,
+        queue: &Queue,
+        now: Timestamp,
+        mut admit: impl FnMut(&str) -> Option<P>,
+    ) -> Vec<(Slot, Arc<Delivery>, P)> {
+        let mut starts = Vec::new();
+        for (slot, delivery) in queue.pending.iter().take_while(|((due_at, _), _)| *due_at <= now) {
+            if self.finished.len() + self.running >= SETTLE_RESULTS {
+                break;
+            }
+            if self.taken.contains(slot) {
+                continue;
+            }
+            if now > delivery.expires_at() {
+                let age = delivery.target.retry.max_age_seconds;
+                let text = format!("The event was not delivered within {age} seconds.");
+                let attempt = Attempt::Failed(Problem::new("EventExpired", &text));
+                let (origin, token) = (origin.clone(), delivery.token.clone());
+                self.finished.push(Settled { origin, slot: *slot, token, attempt });
+            } else {
+                let permit = (self.running < self.limit).then(|| admit(delivery.target.destination.arn()));
+                let Some(permit) = permit.flatten() else { break };
+                self.running += 1;
+                starts.push((*slot, Arc::clone(delivery), permit));
+            }
+            self.taken.insert(*slot);
         }
+        starts
     }
-}
 
-// === impl Load ===
-
-impl Load {
-    /// Counts an attempt, unless the destination is busy or has had `rate` in this second.
-    fn admit(&mut self, rate: u32, instant: Instant) -> bool {
-        let (began, count) =
-            self.window.filter(|(began, _)| instant - *began < SECOND).unwrap_or((instant, 0));
-        let is_admitted = self.running < ATTEMPTS_PER_DESTINATION && count < rate;
-        if is_admitted {
-            self.running += 1;
-            self.window = Some((began, count + 1));
-        }
-        is_admitted
+    fn finish(&mut self, settled: Settled) {
+        self.running -= 1;
+        (self.limit, self.last_problem) = match &settled.attempt {
+            Attempt::Delivered(_) => (ATTEMPTS_PER_QUEUE, None),
+            Attempt::Failed(problem) => (ATTEMPTS_PER_QUEUE, Some(problem.clone())),
+            Attempt::Retry(problem, _) => (0, Some(problem.clone())),
+        };
+        self.finished.push(settled);
     }
 }
 
@@ -258,57 +252,28 @@ mod tests {
 
     const NOW: Timestamp = Timestamp::from_unix_ms(1_700_000_000_000);
 
-    fn fill(outbox: &mut Outbox, origin: &str, arn: &str, count: usize) {
-        let target = Arc::new(Target::plain(Destination::Topic(arn.into())));
-        for number in 0..count {
-            let delivery = Delivery::new(number.to_string(), Arc::clone(&target), "{}".into(), NOW);
-            outbox.enqueue(&Origin::Subscription(origin.into()), delivery, NOW).unwrap();
-        }
-    }
-
-    fn take(shares: &mut Shares, outbox: &Outbox, at: (Timestamp, Instant)) -> Vec<Start> {
-        let (region, mut starts) = (State::default(), Vec::new());
-        for (origin, queue) in outbox.queues() {
-            shares.take_of(&(None, origin.clone()), queue, &region, at, &mut starts);
-        }
-        starts
-    }
-
-    #[test]
-    fn frozen_targets_leave_room_for_a_healthy_one() {
-        let (mut outbox, mut shares) = (Outbox::default(), Shares::default());
-        for number in 0..1_000 {
-            fill(&mut outbox, &format!("a{number}"), "one frozen endpoint", 10);
-        }
-        for number in 0..200 {
-            fill(&mut outbox, &format!("b{number}"), &format!("frozen {number}"), 10);
-        }
-        take(&mut shares, &outbox, (NOW, Instant::now()));
-        fill(&mut outbox, "z", "healthy", 1);
-        let starts = take(&mut shares, &outbox, (NOW, Instant::now()));
-        assert_eq!(Vec::from_iter(starts.iter().map(|it| it.delivery.target.destination.arn())), ["healthy"]);
-    }
-
     #[test]
     fn a_failing_queue_is_probed_by_one_attempt_and_old_events_expire() {
-        let (mut outbox, mut shares, instant) = (Outbox::default(), Shares::default(), Instant::now());
-        fill(&mut outbox, "a", "failing", 20);
-        let starts = take(&mut shares, &outbox, (NOW, instant));
-        assert_eq!(starts.len(), ATTEMPTS_PER_QUEUE);
-        for start in starts {
-            shares.finish(start, Attempt::Retry(Problem::new("x", "x"), NOW), instant);
+        let (mut outbox, origin) = (Outbox::default(), Origin::Subscription("a".into()));
+        let target = Arc::new(Target::plain(Destination::Topic("topic".into())));
+        for number in 0..30 {
+            let delivery = Delivery::new(number.to_string(), Arc::clone(&target), "{}".into(), NOW);
+            outbox.enqueue(&origin, delivery, NOW).unwrap();
         }
-        assert!(take(&mut shares, &outbox, (NOW, instant)).is_empty());
-        assert_eq!(take(&mut shares, &outbox, (NOW, instant + PAUSE)).len(), 1);
-        assert!(take(&mut shares, &outbox, (NOW.plus(SECOND * 86_401), instant)).is_empty());
-        let expired = shares.finished.iter().filter(|(_, it)| matches!(it.attempt, Attempt::Failed(_)));
-        assert_eq!(expired.count(), 20 - ATTEMPTS_PER_QUEUE - 1);
-    }
-
-    #[test]
-    fn a_destination_gets_no_more_than_its_rate() {
-        let (mut load, instant) = (Load::default(), Instant::now());
-        let admitted = [0, 1, 999, 1_000].map(|ms| load.admit(2, instant + Duration::from_millis(ms)));
-        assert_eq!(admitted, [true, true, false, true]);
+        let take =
+            |lane: &mut Lane, now| lane.take_due(&origin, &outbox.queues()[&origin], now, |_| Some(()));
+        let settled = |slot, attempt| Settled { origin: origin.clone(), slot, token: String::new(), attempt };
+        let mut lane = Lane { limit: 1, ..Lane::default() };
+        let [(probe, ..)] = take(&mut lane, NOW)[..] else { panic!("one attempt probes") };
+        lane.finish(settled(probe, Attempt::Delivered(Vec::new())));
+        let starts = take(&mut lane, NOW);
+        assert_eq!(starts.len(), ATTEMPTS_PER_QUEUE);
+        for (slot, ..) in starts {
+            lane.finish(settled(slot, Attempt::Retry(Problem::new("x", "x"), NOW)));
+        }
+        assert!(take(&mut lane, NOW).is_empty());
+        assert!(take(&mut lane, NOW.plus(Duration::from_secs(86_401))).is_empty());
+        let expired = lane.finished.iter().filter(|it| matches!(it.attempt, Attempt::Failed(_)));
+        assert_eq!(expired.count(), 30 - ATTEMPTS_PER_QUEUE - 1);
     }
 }

@@ -10,12 +10,14 @@ pub(super) const ROUTE_MATCHES: usize = 500;
 pub(super) const ROUTE_BYTES: usize = 512 << 10;
 /// A Route command is closed after this much matching, so that costly patterns do not hold up what is matched already.
 pub(super) const ROUTE_TIME: Duration = Duration::from_millis(100);
-/// Results in one Settle command.
+/// Results in one Settle command. A queue starts no attempt while this many wait to be recorded.
 pub(super) const SETTLE_RESULTS: usize = 250;
 /// The pause between two rounds of either job. It lets events gather, so they cost few log entries.
 pub(super) const GATHER: Duration = Duration::from_millis(5);
-/// How often the dispatcher looks for due deliveries while some are pending.
-pub(super) const TICK: Duration = Duration::from_millis(25);
+/// How often a queue whose attempts are slow looks for more deliveries to start.
+pub(super) const TICK: Duration = Duration::from_millis(100);
+/// How often both jobs look for work although the state has not changed.
+pub(super) const RESYNC: Duration = Duration::from_secs(1);
 /// The pause after a failed proposal, and of a queue after an attempt that will be retried.
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
@@ -25,8 +27,6 @@ pub(super) const ATTEMPTS_PER_QUEUE: usize = 8;
 pub(super) const ATTEMPTS_PER_DESTINATION: usize = 32;
 /// All concurrent attempts. Only the first attempt of a healthy queue may use the second half.
 pub(super) const ATTEMPTS: usize = 512;
-/// Results that wait to be recorded. No attempt starts beyond it.
-pub(super) const UNRECORDED: usize = 5_000;
 /// One attempt, whatever its target.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long after its event a task that finds no capacity is retried. Longer, and a backlog of runs would start at once.

@@ -8,47 +8,55 @@ use std::sync::Arc;
 
 use berth_model::command::Command;
 use berth_model::core::id::Region;
+use berth_model::core::time::Timestamp;
 use berth_model::events::inbox::{Entry, Position};
 use berth_model::events::pattern::Fields;
 use berth_model::events::view::Indexes;
 use berth_model::events::{self, Routed};
-use berth_model::state::State;
-use tokio::time::{Instant, sleep};
+use berth_model::state::{State, View};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::limits::{GATHER, PAUSE, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
+use super::limits::{GATHER, PAUSE, RESYNC, ROUTE_BYTES, ROUTE_EVENTS, ROUTE_MATCHES, ROUTE_TIME};
 use super::render;
 use crate::api::transport::Transport;
-use crate::client::Job;
+use crate::compute;
+use crate::job::{self, At, Everything, Job, Outcome, Settings, Worker};
 
-/// Routes events until the term ends.
-pub(crate) async fn run(job: Job) {
-    let mut views = job.feed.views();
-    let mut indexes: BTreeMap<Option<Region>, Indexes> = BTreeMap::new();
-    loop {
-        if views.wait_for(|view| view.every_region().any(|it| !it.events().inbox.is_empty())).await.is_err() {
-            return;
-        }
-        sleep(GATHER).await;
-        let (view, client) = (job.feed.view(), job.client.clone());
-        let work = tokio::task::spawn_blocking(move || {
-            let mut kept = BTreeMap::new();
-            let mut commands = Vec::new();
-            for region in view.every_region() {
-                let name = region.region().cloned();
-                let mut index = indexes.remove(&name).unwrap_or_default();
-                commands.extend(route(region, &mut index, client.schema()));
-                kept.insert(name, index);
-            }
-            (kept, commands)
-        });
-        // It fails only while the runtime shuts down.
-        let Ok((kept, commands)) = work.await else { return };
-        indexes = kept;
-        for command in commands {
-            if let Err(error) = job.proposer.propose(command).await {
-                tracing::info!(%error, "cannot record matched events; retrying");
-                sleep(PAUSE).await;
-            }
+/// See the module.
+pub(super) struct Router {
+    job: Job,
+    indexes: Mutex<BTreeMap<Option<Region>, Indexes>>,
+}
+
+impl Worker for Router {
+    type Key = At<Everything>;
+
+    fn new(job: &Job) -> Self {
+        Self { job: job.clone(), indexes: Mutex::default() }
+    }
+
+    fn settings(&self) -> Settings {
+        Settings { on_change: Some(GATHER), backoff: (PAUSE, PAUSE), ..Settings::new("event-router", RESYNC) }
+    }
+
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(
+            view,
+            |state| if state.events().inbox.is_empty() { Vec::new() } else { vec![Everything] },
+        )
+    }
+
+    async fn round(&self, At { region, .. }: Self::Key, _: Timestamp) -> Outcome {
+        let (state, client) = (self.job.feed.view().in_region(region.as_ref()), self.job.client.clone());
+        let mut indexes = self.indexes.lock().remove(&region).unwrap_or_default();
+        let (command, indexes) =
+            compute::run(move || (route(&state, &mut indexes, client.schema()), indexes)).await;
+        self.indexes.lock().insert(region, indexes);
+        let Some(command) = command else { return Outcome::quiescent("the inbox is empty") };
+        match self.job.proposer.propose(command).await {
+            Ok(_) => Outcome::done(1, "matched events").not_before(GATHER),
+            Err(error) => Outcome::failed(format!("cannot record matched events: {error}")),
         }
     }
 }

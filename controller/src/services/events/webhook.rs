@@ -19,11 +19,12 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::attempt::{permanent, rejected, transient};
 use super::limits::TOKEN_LIFETIME;
-use crate::client::{Failure, Job};
+use crate::client::Failure;
+use crate::job::Job;
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::web;
 
@@ -77,19 +78,19 @@ pub(super) async fn send(
     } else if let Some(key) = &secrets.api_key_auth_parameters {
         draft.header(key.api_key_name(), key.api_key_value());
     } else if let Some(oauth) = &secrets.oauth_parameters {
-        let token = tokens.get(job, connection, oauth).await.map_err(at_once)?;
+        let token = tokens.get(job, connection, oauth).await?;
         draft.header("authorization", &format!("Bearer {token}"));
     }
     let (host, response) = draft.exchange(job, web::Body::Ignored).await.map_err(at_once)?;
     if matches!(response.status().as_u16(), 401 | 407) {
         tokens.0.lock().remove(&(connection.id.clone(), connection.generation));
     }
-    let wait =
-        response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse::<i32>().ok());
-    check(&host, response.status()).map_err(|failure| match wait.map(u64::try_from) {
-        // A negative Retry-After asks for no retry at all.
-        Some(Err(_)) => at_once(Failure { is_transient: false, ..failure }),
-        wait => (failure, Duration::from_secs(wait.and_then(Result::ok).unwrap_or(0))),
+    // A negative Retry-After asks for no retry at all.
+    let seconds =
+        response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse::<i64>().ok());
+    check(&host, response.status()).map_err(|failure| {
+        let is_transient = failure.is_transient && seconds.is_none_or(|seconds| seconds >= 0);
+        (Failure { is_transient, ..failure }, web::retry_after(&response).unwrap_or_default())
     })
 }
 
@@ -122,7 +123,7 @@ impl Tokens {
         job: &Job,
         connection: &Connection,
         oauth: &pb::ConnectionOAuthParameters,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, (Failure, Duration)> {
         let key = (connection.id.clone(), connection.generation);
         let cached = self.0.lock().get(&key).filter(|(_, until)| Instant::now() < *until).cloned();
         if let Some((token, _)) = cached {
@@ -147,9 +148,12 @@ impl Tokens {
         } else {
             form(fields)
         };
-        let (host, response) = draft.exchange(job, web::Body::Read).await?;
+        let (host, response) =
+            draft.exchange(job, web::Body::Read).await.map_err(|it| (it, Duration::ZERO))?;
+        let wait = web::retry_after(&response).unwrap_or_default();
         // The connection can be corrected while its deliveries wait.
-        let failed = |reason: &str| transient("AuthorizationFailed", format!("No OAuth token: {reason}"));
+        let failed =
+            |reason: &str| (transient("AuthorizationFailed", format!("No OAuth token: {reason}")), wait);
         check(&host, response.status()).map_err(|failure| failed(&failure.message))?;
         let grant: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let token =
@@ -191,7 +195,7 @@ impl Draft {
         };
         draft.header("content-type", "application/json; charset=utf-8");
         draft.headers.extend(request.headers.iter().map(resolve));
-        draft.header("berth-delivery-id", &request.delivery.token);
+        draft.header(web::DELIVERY_ID.as_str(), &request.delivery.token);
         Ok(draft)
     }
 
@@ -247,12 +251,12 @@ impl Draft {
     async fn exchange(self, job: &Job, body: web::Body) -> Result<(String, Response<Bytes>), Failure> {
         let request = self.build()?;
         let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        match timeout(WEBHOOK_TIMEOUT, Box::pin(web::send(&job.web, request, body))).await {
-            Ok(Ok(response)) => Ok((host, response)),
-            Ok(Err(error)) => Err(transient("ConnectionFailed", format!("{host}: {}.", chain(&error)))),
-            Err(_elapsed) => {
-                Err(transient("Timeout", format!("{host} did not respond within {WEBHOOK_TIMEOUT:?}.")))
+        match job.web.send(request, body, WEBHOOK_TIMEOUT).await {
+            Ok(response) => Ok((host, response)),
+            Err(web::Error::Timeout(timeout)) => {
+                Err(transient("Timeout", format!("{host} did not respond within {timeout:?}.")))
             }
+            Err(error) => Err(transient("ConnectionFailed", format!("{host}: {}.", chain(&error)))),
         }
     }
 }

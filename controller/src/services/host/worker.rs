@@ -2,27 +2,31 @@
 //!
 //! It keeps no progress. A new leader scans again, and so does the leader of a cluster that was restored from an older backup.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::command::Command;
+use berth_model::core::time::Timestamp;
 use berth_model::host::view::sealed_values;
 use berth_model::host::{self, Resealed, validate};
 use berth_model::iam::access_key::Role;
-use berth_model::state::State;
-use berth_process::shutdown::Shutdown;
+use berth_model::state::{State, View};
+use parking_lot::Mutex;
 use ring::aead::NONCE_LEN;
-use tokio::time::{sleep, timeout};
+use tokio::time::Instant;
 
 use super::credential::commit;
 use super::rotation::activate;
 use crate::api::error::Error;
-use crate::api::handlers::{Handlers, Shared};
+use crate::api::handlers::Shared;
+use crate::compute;
+use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
 
 /// A command is closed at this size. With the largest secret on top it stays far below `PROPOSAL_BYTES`.
 const BATCH_BYTES: usize = 128 << 10;
 
+/// How soon the start of a rotation is noticed.
+const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request that was under way at the start of a rotation can still store a value with the old key.
@@ -31,39 +35,56 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// See the module.
 #[derive(Clone)]
-pub(crate) struct Worker(Arc<Shared>);
+pub(super) struct Rotation(Arc<Shared>, Arc<Mutex<Option<Pass>>>);
 
-// === impl Worker ===
+/// The last pass that succeeded.
+#[derive(Clone, Copy)]
+struct Pass {
+    /// The key generation at its start.
+    generation: u32,
+    ended: Instant,
+}
 
-impl Worker {
-    pub(crate) fn new(handlers: &Handlers) -> Self {
-        Self(Arc::clone(handlers.shared()))
+// === impl Rotation ===
+
+impl Worker for Rotation {
+    type Key = Everything;
+
+    fn new(job: &Job) -> Self {
+        Self(Arc::clone(job.handlers.shared()), Arc::default())
     }
 
-    /// Runs for one leader's term.
-    pub(crate) async fn run(self, epoch: Shutdown) -> Result<(), Infallible> {
-        let identity = self.0.authenticator.keyring().identity();
-        if identity.history.generation > 0 || identity.prepared().is_some() {
-            let interval = if identity.prepared().is_some() { ROTATING_INTERVAL } else { IDLE_INTERVAL };
-            epoch.token().run_until_cancelled(self.repeat(interval)).await;
-        }
-        Ok(())
+    fn settings(&self) -> Settings {
+        let backoff = (RETRY_INTERVAL, ROTATING_INTERVAL);
+        Settings { on_change: Some(PAUSE), backoff, ..Settings::new("key-rotation", RETRY_INTERVAL) }
     }
 
-    async fn repeat(&self, interval: Duration) {
-        let mut views = self.0.parts.consensus.views();
-        loop {
-            let generation = views.borrow().hosts().key_generation;
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<Everything> {
+        if self.is_due(view) { vec![Everything] } else { Vec::new() }
+    }
+
+    async fn round(&self, _: Everything, _: Timestamp) -> Outcome {
+        let view = self.0.parts.consensus.view();
+        let (is_due, generation) = (self.is_due(&view), view.hosts().key_generation);
+        drop(view);
+        if is_due {
             if let Err(error) = self.pass().await {
-                tracing::debug!(%error, "re-sealing was interrupted");
-                sleep(RETRY_INTERVAL).await;
-                continue;
+                return Outcome::failed(error);
             }
-            let started = views.wait_for(|view| view.hosts().key_generation != generation);
-            if matches!(timeout(interval, started).await, Ok(Err(_))) {
-                return;
-            }
+            *self.1.lock() = Some(Pass { generation, ended: Instant::now() });
         }
+        Outcome::quiescent("all values are sealed with the current key")
+    }
+}
+
+impl Rotation {
+    fn is_due(&self, view: &View) -> bool {
+        let identity = self.0.authenticator.keyring().identity();
+        let interval = if identity.prepared().is_some() { ROTATING_INTERVAL } else { IDLE_INTERVAL };
+        let is_outdated =
+            |last: Pass| last.generation != view.hosts().key_generation || last.ended.elapsed() >= interval;
+        (identity.history.generation > 0 || identity.prepared().is_some())
+            && self.1.lock().is_none_or(is_outdated)
     }
 
     async fn pass(&self) -> Result<(), Error> {
@@ -82,8 +103,9 @@ impl Worker {
         }
         let worker = self.clone();
         let scan = move || view.every_region().flat_map(|region| worker.reseal(region)).collect::<Vec<_>>();
-        for command in tokio::task::spawn_blocking(scan).await.map_err(|_| Error::Behind)? {
+        for command in compute::run(scan).await {
             commit(shared, command).await?;
+            job::progress();
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::jobs_server::JobsServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! { region: DescribeJobRequest, PutJobRequest, UpdateJobRequest, RunJobRequest, DeleteJobRequest }

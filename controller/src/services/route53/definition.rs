@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::hosted_zones_server::HostedZonesServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! {

@@ -12,6 +12,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::buckets_server::BucketsServer, pb::objects_server::ObjectsServer],
     permissions: super::permissions::declare,
     reconcilers: &[super::reconcile::start_expiry],
+    jobs: &[],
 };
 
 request_scope! {

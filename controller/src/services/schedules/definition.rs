@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::schedules_server::SchedulesServer],
     permissions: super::permissions::declare,
     reconcilers: &[super::reconcile::start],
+    jobs: &[],
 };
 
 request_scope! {

@@ -7,7 +7,6 @@ use berth_model::schedules::{JobKey, plan, view};
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
-use tokio::sync::watch;
 
 use crate::reconcile::{At, Context, Group, row};
 
@@ -26,7 +25,7 @@ pub(super) fn start(context: &Context, shutdown: &Shutdown) -> Box<dyn Group> {
 }
 
 impl Group for Jobs {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.0.status()]
     }
 

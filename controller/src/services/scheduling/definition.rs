@@ -13,6 +13,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::scheduler_server::SchedulerServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_rebalance],
+    jobs: &[],
 };
 
 request_scope! {

@@ -9,7 +9,6 @@ use berth_model::plan::Plan;
 use berth_model::state::State;
 use berth_process::reconcile::{Handle, Status};
 use berth_process::shutdown::Shutdown;
-use tokio::sync::watch;
 
 use crate::reconcile::{At, Context, Group, row};
 
@@ -25,7 +24,7 @@ pub(super) fn start_rebalance(context: &Context, shutdown: &Shutdown) -> Box<dyn
 }
 
 impl Group for Rebalance {
-    fn statuses(&self) -> Vec<watch::Receiver<Status>> {
+    fn statuses(&self) -> Vec<Status> {
         vec![self.0.status()]
     }
 

@@ -22,6 +22,7 @@ pub(crate) static SERVICE: Definition = Definition {
     ],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! {

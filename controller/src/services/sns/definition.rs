@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::topics_server::TopicsServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! {

@@ -2,6 +2,8 @@
 //!
 //! No failure names more of a URL than its host, because the rest may be a secret.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use berth_model::core::arn::fnv128;
@@ -19,7 +21,8 @@ use percent_encoding::percent_decode_str;
 use super::permissions;
 use crate::api::auth::CONFIRMATION_PATH;
 use crate::api::authorization::service_role;
-use crate::client::{Failure, Job};
+use crate::client::Failure;
+use crate::job::Job;
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::mail::Mail;
 use crate::web;
@@ -34,7 +37,7 @@ pub(crate) async fn publish(
     text: &str,
     token: &str,
 ) -> Result<(), Failure> {
-    let (deployment, now) = (job.feed.view(), job.handlers.shared().now());
+    let (deployment, now) = (job.feed.view(), job.now());
     let state = deployment.in_region(region);
     let topic = view::topic(topic_arn, &state).map_err(|text| failure("NotFound", text, false))?;
     let service = if source_arn.split(':').nth(2) == Some("scheduler") {
@@ -64,16 +67,16 @@ pub(crate) async fn publish(
     proposed.map(drop).map_err(|error| failure("InternalError", error.to_string(), true))
 }
 
-/// Makes one attempt to send an encoded message to a subscriber.
+/// Makes one attempt to send an encoded message to a subscriber. An error comes with the time before which it wants no retry.
 pub(crate) async fn send(
     job: &Job,
     region: Option<&Region>,
     subscription_arn: &str,
     payload: &str,
-) -> Result<(), Failure> {
+) -> Result<(), (Failure, Duration)> {
     let (shared, state) = (job.handlers.shared(), job.feed.view().in_region(region));
-    let message: Message =
-        serde_json::from_str(payload).map_err(|error| failure("InternalError", error.to_string(), false))?;
+    let message: Message = serde_json::from_str(payload)
+        .map_err(|error| at_once(failure("InternalError", error.to_string(), false)))?;
     let subscription = state.sns().subscription(subscription_arn);
     let Some(subscription) = subscription.filter(|it| !(it.is_confirmed && message.is_confirmation)) else {
         return Ok(());
@@ -81,7 +84,7 @@ pub(crate) async fn send(
     let sealed = || {
         failure("InternalError", "The endpoint cannot be decrypted with this controller's sealing key.", true)
     };
-    let Secrets { token, endpoint } = shared.open(subscription).ok_or_else(sealed)?;
+    let Secrets { token, endpoint } = shared.open(subscription).ok_or_else(sealed).map_err(at_once)?;
     let (parts, topic_arn) = (&shared.parts, subscription.topic_arn());
     let scheme = if parts.aws_tls { "https" } else { "http" };
     let link = format!(
@@ -116,7 +119,7 @@ pub(crate) async fn send(
     let sender_name = topic.and_then(|topic| topic.attributes.get("DisplayName")).map_or("", String::as_str);
     let mail = Mail { id: &message.id, sender_name, to: &endpoint, subject, body };
     let sent = Box::pin(parts.smtp.send(mail)).await;
-    sent.map_err(|error| failure("EmailNotSent", error.to_string(), error.is_transient()))
+    sent.map_err(|error| at_once(failure("EmailNotSent", error.to_string(), error.is_transient())))
 }
 
 /// A POST to a URL, whose user and password become basic authentication, and the host of that URL.
@@ -139,25 +142,23 @@ async fn send_http(
     message: &Message,
     endpoint: &str,
     body: String,
-) -> Result<(), Failure> {
-    let invalid = || failure("InvalidParameter", "The endpoint is not a valid URL.", false);
+) -> Result<(), (Failure, Duration)> {
+    let invalid = || at_once(failure("InvalidParameter", "The endpoint is not a valid URL.", false));
     let (request, host) = post(endpoint).ok_or_else(invalid)?;
     let request = headers(request, subscription, message).body(Bytes::from(body)).map_err(|_| invalid())?;
-    match tokio::time::timeout(WEBHOOK_TIMEOUT, web::send(&job.web, request, web::Body::Ignored)).await {
-        Ok(Ok(response)) if response.status().is_success() => Ok(()),
-        Ok(Ok(response)) => {
+    match job.web.send(request, web::Body::Ignored, WEBHOOK_TIMEOUT).await {
+        Ok(response) if response.status().is_success() => Ok(()),
+        Ok(response) => {
             let status = response.status();
             let is_transient = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
-            Err(failure(
-                &format!("HTTP{}", status.as_u16()),
-                format!("{host} responded with {status}."),
-                is_transient,
-            ))
+            let (code, text) =
+                (format!("HTTP{}", status.as_u16()), format!("{host} responded with {status}."));
+            Err((failure(&code, text, is_transient), web::retry_after(&response).unwrap_or_default()))
         }
-        Ok(Err(error)) => Err(failure("ConnectionFailed", format!("{host}: {}", chain(&error)), true)),
-        Err(_elapsed) => {
-            Err(failure("Timeout", format!("{host} did not respond within {WEBHOOK_TIMEOUT:?}."), true))
+        Err(web::Error::Timeout(timeout)) => {
+            Err(at_once(failure("Timeout", format!("{host} did not respond within {timeout:?}."), true)))
         }
+        Err(error) => Err(at_once(failure("ConnectionFailed", format!("{host}: {}", chain(&error)), true))),
     }
 }
 
@@ -176,6 +177,10 @@ fn headers(request: Builder, subscription: &Subscription, message: &Message) -> 
     }
     let request = request.header("x-amz-sns-subscription-arn", &subscription.arn);
     if subscription.is_raw() { request.header("x-amz-sns-rawdelivery", "true") } else { request }
+}
+
+fn at_once(failure: Failure) -> (Failure, Duration) {
+    (failure, Duration::ZERO)
 }
 
 fn failure(code: &str, message: impl Into<String>, is_transient: bool) -> Failure {

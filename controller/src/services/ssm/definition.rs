@@ -18,6 +18,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::parameters_server::ParametersServer, pb::sessions_server::SessionsServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };
 
 request_scope! {

@@ -17,4 +17,5 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::security_tokens_server::SecurityTokensServer],
     permissions: super::permissions::declare,
     reconcilers: &[],
+    jobs: &[],
 };

@@ -12,4 +12,5 @@ pub(crate) static SERVICE: Definition = Definition {
     // Only agents may call it.
     permissions: |_| {},
     reconcilers: &[],
+    jobs: &[],
 };

@@ -15,6 +15,7 @@ use tonic::async_trait;
 
 use crate::api::{Basis, Condition, Consensus, ProposeError};
 use crate::error::Unavailable;
+use crate::feed::Views;
 
 /// The log and the state.
 pub(super) struct Single {
@@ -99,8 +100,8 @@ impl Single {
 
 #[async_trait]
 impl Consensus for Single {
-    fn views(&self) -> watch::Receiver<View> {
-        self.views.subscribe()
+    fn views(&self) -> Views {
+        self.views.subscribe().into()
     }
 
     async fn linearized_view(&self) -> Result<View, Unavailable> {

@@ -11,7 +11,7 @@ use berth_model::state::View;
 use berth_process::clock::{Clock, ManualClock};
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
-use berth_process::net::{self, Connector, Listen, Web};
+use berth_process::net::{self, Connector, Listen};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::telemetry::test::{Captured, capture};
 use berth_process::tls::Authority;
@@ -65,9 +65,9 @@ pub(super) struct Controller {
 }
 
 /// An authority that identity providers have their certificates from, and who trusts it.
-pub(super) static PROVIDERS: LazyLock<(Authority, Web)> = LazyLock::new(|| {
+pub(super) static PROVIDERS: LazyLock<(Authority, berth_process::net::Web)> = LazyLock::new(|| {
     let authority = Authority::generate("identity providers").expect("an authority");
-    let web = Web::new(Some(&authority.certificate_pem)).expect("it is trusted");
+    let web = berth_process::net::Web::new(Some(&authority.certificate_pem)).expect("it is trusted");
     (authority, web)
 });
 
@@ -124,7 +124,7 @@ impl Controller {
             host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
             addressing: berth_model::ec2::network::Addressing::DEFAULT,
-            web: PROVIDERS.1.clone(),
+            web: crate::web::Client::new(PROVIDERS.1.clone(), clock.clone(), None).expect("an HTTP client"),
             traffic_domain: "localhost".to_owned(),
             pool: berth_model::elbv2::address::Pool::default(),
             issues_certificates: false,

@@ -182,6 +182,8 @@ impl Job {
         let heartbeats = async {
             loop {
                 sleep(HEARTBEAT).await;
+                // A copy may take hours. Its user sees the progress, and can cancel it.
+                crate::job::progress();
                 if let Err(cancelled @ Failure::Permanent(_)) = self.heartbeat().await {
                     return cancelled;
                 }

@@ -1,71 +1,83 @@
 //! The leader's part in volume operations. It keeps nothing: a new leader resumes each from the state.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::volume::Kind;
-use berth_process::shutdown::Shutdown;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use berth_model::core::id::ClusterName;
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+use berth_model::volume::{Kind, Operation, Volume};
 
-use super::operation::Job;
-use crate::api::handlers::{Handlers, Shared};
+use super::operation;
+use crate::api::handlers::Shared;
+use crate::job::{self, At, Job, Outcome, Settings, Worker};
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// After this long without a heartbeat a backup or restore is given up, so that its services start again.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// Operations that run at a time. Others wait for their turn.
-const JOBS: usize = 16;
 
-/// Runs moves and deletions, and ends abandoned backups and restores.
-#[derive(Clone)]
-pub(crate) struct Worker(Arc<Shared>);
+/// The job that runs moves and deletions.
+pub(super) type Transfers = Operations<false>;
 
-// === impl Worker ===
+/// The job that ends backups and restores whose client is gone. It does not wait behind long moves.
+pub(super) type Abandoned = Operations<true>;
 
-impl Worker {
-    pub(crate) fn new(handlers: &Handlers) -> Self {
-        Self(Arc::clone(handlers.shared()))
+pub(super) struct Operations<const ABANDONED: bool>(Arc<Shared>);
+
+/// An operation, which may cover several volumes of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key(ClusterName, u64);
+
+// === impl Operations ===
+
+impl<const ABANDONED: bool> Worker for Operations<ABANDONED> {
+    type Key = At<Key>;
+
+    fn new(job: &Job) -> Self {
+        Self(Arc::clone(job.handlers.shared()))
     }
 
-    /// Works until this controller's leadership ends.
-    pub(crate) async fn run(self, epoch: Shutdown) -> Result<(), Infallible> {
-        let (mut running, mut jobs) = (BTreeSet::new(), FuturesUnordered::new());
-        let mut ticks = tokio::time::interval(PERIOD);
-        loop {
-            tokio::select! {
-                // Cancel-safe: the token stays cancelled, jobs stay in their set, and a tick stays due.
-                () = epoch.token().cancelled() => return Ok(()),
-                Some(id) = jobs.next() => {
-                    running.remove(&id);
-                }
-                _ = ticks.tick() => jobs.extend(self.due(&mut running).into_iter().map(|(id, job)| async move {
-                    if let Err(error) = job.resume().await {
-                        tracing::info!(%error, "a volume operation failed");
-                    }
-                    id
-                })),
-            }
-        }
+    fn settings(&self) -> Settings {
+        Settings::new(if ABANDONED { "volume-cleanup" } else { "volume" }, PERIOD)
     }
 
-    /// The jobs to start, which are added to `running`.
-    fn due(&self, running: &mut BTreeSet<u64>) -> Vec<(u64, Job)> {
-        let (view, now, mut due) = (self.0.parts.consensus.view(), self.0.now(), Vec::new());
-        for region in view.every_region() {
-            for volume in region.volumes() {
-                let Some(operation) = volume.active_operation() else { continue };
-                let is_due = match operation.kind {
-                    Kind::Move | Kind::Delete => running.len() < JOBS,
-                    Kind::Backup | Kind::Restore => now.since(operation.updated_at) > ABANDONED_AFTER,
-                };
-                if is_due && running.insert(operation.id) {
-                    due.extend(Job::of(&self.0, region, volume).map(|job| (operation.id, job)));
-                }
-            }
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| {
+            BTreeSet::from_iter(state.volumes().filter_map(|volume| Self::due(volume, now)))
+                .into_iter()
+                .collect()
+        })
+    }
+
+    async fn round(&self, At { region, key }: Self::Key, now: Timestamp) -> Outcome {
+        let state = self.0.parts.consensus.view().in_region(region.as_ref());
+        let volume = state.volumes_in(&key.0).find(|volume| Self::due(volume, now).as_ref() == Some(&key));
+        let Some(work) = volume.and_then(|volume| operation::Job::of(&self.0, &state, volume)) else {
+            return Outcome::quiescent("the operation has ended");
+        };
+        drop(state);
+        match work.resume().await {
+            Ok(()) => Outcome::quiescent("ended the operation"),
+            Err(failure) => Outcome::failed(failure),
         }
-        due
+    }
+}
+
+impl<const ABANDONED: bool> Operations<ABANDONED> {
+    fn due(volume: &Volume, now: Timestamp) -> Option<Key> {
+        let Operation { id, kind, updated_at, .. } = volume.active_operation()?;
+        let is_due = match kind {
+            Kind::Move | Kind::Delete => !ABANDONED,
+            Kind::Backup | Kind::Restore => ABANDONED && now.since(*updated_at) > ABANDONED_AFTER,
+        };
+        is_due.then(|| Key(volume.cluster.clone(), *id))
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} operation {}", self.0, self.1)
     }
 }

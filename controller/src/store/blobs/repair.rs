@@ -48,7 +48,7 @@ pub(super) async fn fill(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensu
         (consensus.feed().views(), Reported::default(), BTreeSet::new());
     let mut backoff = Backoff::new(PAUSE, RETRY_CAP, store.entropy.clone());
     loop {
-        let (began, view) = (Instant::now(), views.borrow_and_update().clone());
+        let (began, view) = (Instant::now(), views.latest());
         // With a bucket the work is what the disk has, and without one what it lacks.
         let on_disk = store.bucket.is_some();
         let mut work = referenced_blobs(view, &disk, on_disk).await;

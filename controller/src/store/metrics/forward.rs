@@ -1,83 +1,44 @@
-//! Every metric, minute by minute, to a Prometheus that takes remote write.
-//!
-//! The leader sends what its own copy has, so nothing waits in a queue: who was away for a while is sent the minutes that he lacks, but for
-//! those older than [`PATIENCE`].
+//! Sends a minute of all metrics with the remote write protocol of Prometheus.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use berth_model::core::time::Timestamp;
-use berth_process::net::Web;
 use berth_process::telemetry::chain;
 use http::{Request, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::exposition::{self, FAMILY, STATISTICS};
-use super::{MetricStore, minute, time};
+use super::{MetricStore, time};
 use crate::limits::WEBHOOK_TIMEOUT;
 use crate::prometheus::{Label, NAME, Sample, Series, WriteRequest};
-use crate::raft::Consensus;
 use crate::web;
 
-const LOOK: Duration = Duration::from_secs(5);
-/// A minute is there once the leader has summed it up.
-const LATE: Duration = Duration::from_secs(15);
-/// How often it is told that nobody takes them.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
-/// So many minutes are sent later at most.
-const PATIENCE: u32 = 60;
 /// Series of one message.
 const AT_ONCE: usize = 2_000;
 
-/// Sends for as long as this is polled; on a controller that does not lead nothing comes of it.
-pub async fn forward(store: MetricStore, consensus: Consensus, web: Web, url: String) {
-    let mut ticks = interval(LOOK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut next, mut told) = (None, None::<Instant>);
-    loop {
-        ticks.tick().await;
-        if !consensus.leadership().borrow().is_leader {
-            next = None;
-            continue;
-        }
-        let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
-        let end = minute(now.minus(LATE));
-        // Another leader has sent what was before.
-        let from = next.unwrap_or_else(|| end.saturating_sub(1)).max(end.saturating_sub(PATIENCE)).min(end);
-        next = Some(from);
-        for minute in from..end {
-            match send(&store, &web, &url, minute).await {
-                Ok(()) => next = Some(minute + 1),
-                Err(error) => {
-                    if told.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
-                        tracing::warn!(
-                            %error,
-                            "cannot send metrics to the --remote-write endpoint; retrying"
-                        );
-                        told = Some(Instant::now());
-                    }
-                    break;
-                }
-            }
-        }
-    }
-}
-
-async fn send(store: &MetricStore, web: &Web, url: &str, minute: u32) -> Result<(), String> {
+/// An error is worth a retry, and comes with the time before which the server wants none.
+pub(crate) async fn send(
+    store: &MetricStore,
+    web: &web::Client,
+    url: &str,
+    minute: u32,
+) -> Result<(), (String, Duration)> {
     let series: Vec<Series> = series(store, minute);
+    let at_once = |error| (error, Duration::ZERO);
     for series in series.chunks(AT_ONCE) {
-        let request = request(url, &WriteRequest { series: series.to_vec() })?;
-        let answer = timeout(WEBHOOK_TIMEOUT, web::exchange(web, request)).await;
-        let answer = answer.map_err(|_elapsed| format!("no response in {WEBHOOK_TIMEOUT:?}"))?;
-        let answer = answer.map_err(|error| chain(&error).to_string())?;
+        let request = request(url, &WriteRequest { series: series.to_vec() }).map_err(at_once)?;
+        let answer = web.send(request, web::Body::Read, WEBHOOK_TIMEOUT).await;
+        let answer = answer.map_err(|error| at_once(chain(&error).to_string()))?;
         let (status, said) = (answer.status(), String::from_utf8_lossy(answer.body()).into_owned());
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return Err(format!("{status}: {}", said.trim()));
+            return Err((
+                format!("{status}: {}", said.trim()),
+                web::retry_after(&answer).unwrap_or_default(),
+            ));
         }
         if !status.is_success() {
-            // He would refuse them again.
+            // A retry would be rejected too.
             tracing::warn!(
                 %status,
                 said = said.trim(),

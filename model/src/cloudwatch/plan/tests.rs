@@ -297,3 +297,32 @@ fn a_long_chain_of_composite_alarms_is_walked_once() {
     let reaches = |wanted| machine.state.cloudwatch().reaches(&["150"], wanted, machine.state.scope());
     assert!(reaches("0") && !reaches("another"));
 }
+
+#[test]
+fn a_url_is_notified_once_through_the_outbox_and_the_history_has_the_result() {
+    use crate::cloudwatch::Notification;
+    use crate::events::outbox::{Attempt, Origin, Problem};
+    use crate::events::{self, Settled};
+
+    let (mut machine, url) = (Machine::new(), "https://example.com/alarm".to_owned());
+    machine.must(alarm("long", queue_is_long(), Some(url.clone())));
+    settle(&mut machine, 1_000.0);
+    let since = standing(&machine, "long").since.unwrap();
+    for token in ["first", "repeated"] {
+        let (alarm, url, body) = ("long".into(), url.clone(), "{}".into());
+        let notification = Notification { alarm, since, url, token: token.into(), body };
+        machine.must(Command::Cloudwatch(Box::new(Change::Notify(notification))));
+    }
+    let origin = Origin::Alarm { name: "long".into(), url: url.clone() };
+    let pending = Vec::from_iter(machine.state.events().outbox.queues()[&origin].pending.clone());
+    let [(slot, delivery)] = &pending[..] else { panic!("{pending:?}") };
+    assert_eq!(delivery.token, "first");
+    let attempt = Attempt::Failed(Problem::new("NotDelivered", "it responded with 500"));
+    machine.must(
+        events::Command::Settle(vec![Settled { origin, slot: *slot, token: "first".into(), attempt }]).into(),
+    );
+    let actions = machine.state.cloudwatch().history().filter(|item| item.kind == "Action");
+    let summaries = Vec::from_iter(actions.map(|item| item.summary.clone()));
+    assert_eq!(summaries, [format!("Failed to execute action {url}: it responded with 500")]);
+    assert!(machine.state.events().outbox.is_empty());
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::note;
 use crate::apply::{APPLIED, Context};
 use crate::change::Change;
+use crate::cloudwatch::apply::record_action;
 use crate::command::Reply;
 use crate::core::arn::{fnv128, uuid};
 use crate::core::id::Ids;
@@ -36,6 +37,13 @@ pub(super) fn settle(context: &mut Context<'_>, attempts: &[Settled]) -> Reply {
             Attempt::Failed(problem) => note_problem(context, origin, "gave up", problem),
         }
         report(context, origin, token, attempt);
+        if let Origin::Alarm { name, url } = origin {
+            match attempt {
+                Attempt::Delivered(_) => record_action(context, name, url, ""),
+                Attempt::Failed(problem) => record_action(context, name, url, &problem.message),
+                Attempt::Retry(..) => {}
+            }
+        }
     }
     APPLIED
 }

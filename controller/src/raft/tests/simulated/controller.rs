@@ -83,7 +83,7 @@ fn watch_views(shared: &Shared, consensus: &Consensus, shutdown: &Shutdown) {
     let (ledger, mut views) = (shared.ledger.clone(), consensus.feed().views());
     shutdown.spawn("view-watch", OnError::Log, async move {
         while views.changed().await.is_ok() {
-            let revision = views.borrow_and_update().revision();
+            let revision = views.latest().revision();
             if revision > 0 {
                 ledger.shows(revision);
             }

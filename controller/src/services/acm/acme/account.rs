@@ -50,7 +50,7 @@ impl Issuing {
     pub(super) async fn account(&self, at: &At, client: &Client) -> Result<Account, Error> {
         let key = self.accounts.get_or_try_init(|| self.account_key(client)).await?;
         let encoded = STANDARD.encode(key);
-        let sealed = self.issuer.key.seal(ACCOUNT, &encoded, &self.issuer.entropy);
+        let sealed = self.key().seal(ACCOUNT, &encoded, self.entropy());
         self.change(at, |certificate, _| {
             let request = certificate.request.get_or_insert_default();
             if self.unseal(&request.sealed_account).as_ref() != Some(key) {
@@ -63,7 +63,7 @@ impl Issuing {
 
     async fn account_key(&self, client: &Client) -> Result<Vec<u8>, instant_acme::Error> {
         let mut stored = self.stored_keys();
-        let Some(binding) = &self.issuer.binding else {
+        let Some(binding) = &self.server.binding else {
             let generate = || Ok(Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec());
             return stored.pop_first().map_or_else(generate, Ok);
         };
@@ -78,7 +78,7 @@ impl Issuing {
         }
         let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
         let builder = Account::builder_with_http(Box::new(client.clone()));
-        let (_, credentials) = builder.create(&new, self.issuer.directory.clone(), Some(binding)).await?;
+        let (_, credentials) = builder.create(&new, self.server.directory.clone(), Some(binding)).await?;
         Ok(credentials.private_key().secret_pkcs8_der().to_vec())
     }
 
@@ -87,8 +87,8 @@ impl Issuing {
         let der = PrivatePkcs8KeyDer::from(key.to_vec());
         let key = (Key::from_pkcs8_der(der.clone_key())?, PrivateKeyDer::Pkcs8(der));
         let builder = Account::builder_with_http(Box::new(client.clone()));
-        let directory = self.issuer.directory.clone();
-        let (account, _) = match self.issuer.binding {
+        let directory = self.server.directory.clone();
+        let (account, _) = match self.server.binding {
             Some(_) => builder.from_key(key, directory).await?,
             None => builder.create_from_key(key, directory).await?,
         };
@@ -96,12 +96,12 @@ impl Issuing {
     }
 
     fn stored_keys(&self) -> BTreeSet<Vec<u8>> {
-        let view = self.feed.view();
+        let view = self.job.feed.view();
         let certificates = view.every_region().flat_map(|region| region.certificates());
         certificates.filter_map(|one| self.unseal(&one.request.as_ref()?.sealed_account)).collect()
     }
 
     fn unseal(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        STANDARD.decode(self.issuer.key.unseal_stored(ACCOUNT, sealed)?).ok()
+        STANDARD.decode(self.key().unseal_stored(ACCOUNT, sealed)?).ok()
     }
 }

@@ -2,11 +2,9 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use aws_smithy_types::date_time::{DateTime, Format};
 use berth_model::core::time::Timestamp;
-use berth_process::net::Web;
 use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
@@ -14,14 +12,14 @@ use hyper::body::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
 use parking_lot::Mutex;
 
-use crate::limits::ACME_RETRY_AFTER;
+use crate::limits::WEB_TIMEOUT;
 use crate::proposer::Proposer;
 use crate::web;
 
 /// Clones share the remembered `Retry-After`.
 #[derive(Clone)]
 pub(super) struct Client {
-    web: Web,
+    web: web::Client,
     proposer: Proposer,
     retry_after: Arc<Mutex<Option<Timestamp>>>,
 }
@@ -29,7 +27,7 @@ pub(super) struct Client {
 // === impl Client ===
 
 impl Client {
-    pub(super) fn new(web: Web, proposer: Proposer) -> Self {
+    pub(super) fn new(web: web::Client, proposer: Proposer) -> Self {
         Self { web, proposer, retry_after: Arc::default() }
     }
 
@@ -39,10 +37,10 @@ impl Client {
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, web::Error> {
-        let mut response = web::exchange(&self.web, request).await?;
+        let mut response = self.web.send(request, web::Body::Read, WEB_TIMEOUT).await?;
         let now = self.proposer.now();
-        let header = response.headers_mut().remove(RETRY_AFTER);
-        let delay = header.and_then(|header| delay(header.to_str().ok()?, now));
+        let delay = web::retry_after(&response);
+        response.headers_mut().remove(RETRY_AFTER);
         *self.retry_after.lock() = delay.map(|delay| now.plus(delay));
         // The library polls by this header, and needs it neither zero nor large enough to overflow.
         if let Some(delay) = delay {
@@ -67,15 +65,6 @@ impl HttpClient for Client {
             Ok(BytesResponse { parts, body: Box::new(body) })
         })
     }
-}
-
-/// `Retry-After` is a number of seconds or a date. Source: RFC 9110, section 10.2.3.
-fn delay(header: &str, now: Timestamp) -> Option<Duration> {
-    let delay = match header.parse() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => timestamp(header, Format::HttpDate)?.since(now),
-    };
-    Some(delay.min(ACME_RETRY_AFTER))
 }
 
 pub(super) fn timestamp(text: &str, format: Format) -> Option<Timestamp> {

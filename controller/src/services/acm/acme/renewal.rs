@@ -34,12 +34,12 @@ impl Issuing {
     /// certificate is then renewed by its expiry date.
     pub(super) async fn suggested_renewal(&self, at: &At, client: &Client) -> Option<Timestamp> {
         let id = identifier(&self.find(at)?.body_pem)?;
-        let directory = get(client, &self.issuer.directory).await?;
+        let directory = get(client, &self.server.directory).await?;
         let base = directory["renewalInfo"].as_str()?.trim_end_matches('/');
         let response = get(client, &format!("{base}/{id}")).await?;
         let bound = |name| timestamp(response["suggestedWindow"][name].as_str()?, Format::DateTimeWithOffset);
         let (start, end) = (bound("start")?, bound("end")?);
-        let offset = self.issuer.entropy.below(end.since(start).as_secs().max(1));
+        let offset = self.entropy().below(end.since(start).as_secs().max(1));
         (start < end).then(|| start.plus(Duration::from_secs(offset)))
     }
 }

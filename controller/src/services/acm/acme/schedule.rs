@@ -1,17 +1,15 @@
-//! When each certificate is ordered, retried and checked for early renewal. They run concurrently, so that a slow order
-//! does not delay the others.
+//! When each certificate is ordered, retried and checked for early renewal.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_model::acm::Certificate;
 use berth_model::core::time::Timestamp;
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use tokio::time::sleep;
+use berth_model::state::View;
+use berth_process::telemetry::chain;
 
 use super::{At, Error, Issuing, is_problem};
-use crate::limits::ACME_CONCURRENCY;
+use crate::job::{Job, Outcome, Settings, Worker};
+use crate::limits::{ACME_CONCURRENCY, ACME_ORDER_TIMEOUT};
 
 const TICK: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -19,92 +17,98 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// How often renewal information is fetched, unless the server sends `Retry-After`.
 const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+/// Failed orders in a row after which a bad nonce no longer gets a prompt retry.
+const PROMPT_RETRIES: u32 = 6;
 
 /// What the leader remembers of one certificate.
 #[derive(Clone, Copy, Default)]
-struct Timers {
-    /// Doubles with each failed order, from a minute to an hour.
-    backoff: Duration,
-    retry_at: Timestamp,
+pub(super) struct Timers {
+    failed_orders: u32,
     check_at: Timestamp,
     /// When the server wants it renewed.
     renew_at: Option<Timestamp>,
 }
 
-/// In order of priority.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 enum Work {
     Order,
     Check,
 }
 
-/// Runs until it is cancelled.
-pub(super) async fn run(issuing: &Issuing) {
-    let (mut timers, mut busy) = (BTreeMap::new(), BTreeSet::new());
-    let mut running = FuturesUnordered::new();
-    loop {
-        for (work, at, own) in due(issuing, &mut timers) {
-            if busy.len() < ACME_CONCURRENCY && busy.insert(at.clone()) {
-                running.push(async move {
-                    let next = match work {
-                        Work::Order => order(issuing, &at, own).await,
-                        Work::Check => check(issuing, &at, own).await,
-                    };
-                    (at, next)
-                });
+// === impl Issuing ===
+
+impl Worker for Issuing {
+    type Key = At;
+
+    fn new(job: &Job) -> Self {
+        let (accounts, timers) = Default::default();
+        Self { job: job.clone(), server: job.acme.clone().unwrap_or_default(), accounts, timers }
+    }
+
+    fn settings(&self) -> Settings {
+        let (concurrency, timeout) = (ACME_CONCURRENCY, ACME_ORDER_TIMEOUT + MINUTE);
+        Settings { concurrency, timeout, backoff: (MINUTE, HOUR), ..Settings::new("acme-certificate", TICK) }
+    }
+
+    /// Also forgets the timers of deleted certificates.
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<At> {
+        let (mut timers, mut due) = (self.timers.lock(), Vec::new());
+        let known = std::mem::take(&mut *timers);
+        for region in view.every_region().filter(|_| self.job.acme.is_some()) {
+            for certificate in region.certificates().filter(|it| it.request.is_some() && !it.is_private()) {
+                let at = At { region: region.region().cloned(), key: certificate.id.clone() };
+                let own = known.get(&at).copied().unwrap_or_default();
+                due.extend(own.work(certificate, now).map(|_| at.clone()));
+                timers.insert(at, own);
             }
         }
-        tokio::select! {
-            // Cancel-safe: unfinished work stays in `running`.
-            Some((at, next)) = running.next() => {
-                busy.remove(&at);
-                timers.insert(at, next);
-            }
-            // Cancel-safe: it only waits.
-            () = sleep(TICK) => {}
-        }
+        due
+    }
+
+    async fn round(&self, at: At, now: Timestamp) -> Outcome {
+        let timers = self.timers.lock().get(&at).copied().unwrap_or_default();
+        let (timers, outcome) = match self.find(&at).and_then(|certificate| timers.work(&certificate, now)) {
+            None => return Outcome::quiescent("the certificate is not due"),
+            Some(Work::Order) => self.order(&at, timers).await,
+            Some(Work::Check) => self.check(&at, timers).await,
+        };
+        self.timers.lock().insert(at, timers);
+        outcome
     }
 }
 
-/// What is due, first attempts before retries. Forgets the timers of deleted certificates.
-fn due(issuing: &Issuing, timers: &mut BTreeMap<At, Timers>) -> Vec<(Work, At, Timers)> {
-    let (view, now) = (issuing.feed.view(), issuing.proposer.now());
-    let (known, mut due) = (std::mem::take(timers), Vec::new());
-    for region in view.every_region() {
-        for certificate in region.certificates().filter(|it| it.request.is_some() && !it.is_private()) {
-            let at = (region.region().cloned(), certificate.id.clone());
-            let own = known.get(&at).copied().unwrap_or_default();
-            due.extend(own.work(certificate, now).map(|work| (work, at.clone(), own)));
-            timers.insert(at, own);
+impl Issuing {
+    async fn order(&self, at: &At, timers: Timers) -> (Timers, Outcome) {
+        let client = self.client();
+        let is_renewal = self.find(at).is_some_and(|certificate| certificate.is_issued());
+        let result = self.attempt(at, &client).await;
+        let now = self.job.now();
+        let Err(error) = result else {
+            // A server that always suggests renewing now must not cause a loop of orders.
+            let check_at = if is_renewal { now.plus(HOUR) } else { now };
+            let issued = Outcome::done(1, "the certificate was issued").not_before(TICK);
+            return (Timers { check_at, ..Timers::default() }, issued);
+        };
+        let wait = client.retry_after().map(|then| then.since(now)).unwrap_or_default();
+        let mut failed = Outcome::failed(chain(&error)).not_before(wait);
+        // The server expects a prompt retry after a bad nonce. Source: RFC 8555, section 6.5.
+        let is_nonce = matches!(&error, Error::Server(error) if is_problem(error, "badNonce"));
+        if is_nonce && timers.failed_orders < PROMPT_RETRIES {
+            failed = failed.wake_in(TICK);
         }
+        (Timers { failed_orders: timers.failed_orders.saturating_add(1), ..timers }, failed)
     }
-    due.sort_by_key(|(work, _, own)| (*work, own.retry_at));
-    due
-}
 
-async fn order(issuing: &Issuing, at: &At, timers: Timers) -> Timers {
-    let client = issuing.client();
-    let is_renewal = issuing.find(at).is_some_and(|certificate| certificate.is_issued());
-    let result = issuing.attempt(at, &client).await;
-    let now = issuing.proposer.now();
-    let Err(error) = result else {
-        // A server that always suggests renewing now must not cause a loop of orders.
-        let check_at = if is_renewal { now.plus(HOUR) } else { now };
-        return Timers { check_at, retry_at: now.plus(TICK), ..Timers::default() };
-    };
-    let backoff = (timers.backoff * 2).clamp(MINUTE, HOUR);
-    // The server expects a prompt retry after a bad nonce. Source: RFC 8555, section 6.5.
-    let is_nonce = matches!(&error, Error::Server(error) if is_problem(error, "badNonce"));
-    let delay = if is_nonce && backoff < HOUR { TICK } else { backoff };
-    Timers { backoff, retry_at: now.plus(delay).max(client.retry_after().unwrap_or(now)), ..timers }
-}
-
-async fn check(issuing: &Issuing, at: &At, timers: Timers) -> Timers {
-    let client = issuing.client();
-    let renew_at = issuing.suggested_renewal(at, &client).await.or(timers.renew_at);
-    let now = issuing.proposer.now();
-    let delay = client.retry_after().map_or(CHECK_INTERVAL, |then| then.since(now).clamp(MINUTE, DAY));
-    Timers { renew_at, check_at: now.plus(delay), ..timers }
+    async fn check(&self, at: &At, timers: Timers) -> (Timers, Outcome) {
+        let client = self.client();
+        let renew_at = self.suggested_renewal(at, &client).await.or(timers.renew_at);
+        let now = self.job.now();
+        let delay = client.retry_after().map_or(CHECK_INTERVAL, |then| then.since(now).clamp(MINUTE, DAY));
+        (
+            Timers { renew_at, check_at: now.plus(delay), ..timers },
+            Outcome::quiescent("checked for early renewal"),
+        )
+    }
 }
 
 // === impl Timers ===
@@ -112,8 +116,9 @@ async fn check(issuing: &Issuing, at: &At, timers: Timers) -> Timers {
 impl Timers {
     fn work(self, certificate: &Certificate, now: Timestamp) -> Option<Work> {
         if certificate.is_due(now) || self.renew_at.is_some_and(|at| at <= now) {
-            let stored = certificate.failure().and_then(|failure| failure.retry_after);
-            return (self.retry_at.max(stored.unwrap_or(now)) <= now).then_some(Work::Order);
+            // Stored, so that a new leader obeys it too.
+            let retry_after = certificate.failure().and_then(|failure| failure.retry_after);
+            return retry_after.is_none_or(|at| at <= now).then_some(Work::Order);
         }
         (certificate.is_issued() && self.check_at <= now).then_some(Work::Check)
     }

@@ -9,10 +9,13 @@ use berth_model::autoscaling::plan::inventory::{self, Seen};
 use berth_model::autoscaling::view::is_connected;
 use berth_model::autoscaling::{self, Command, Shape};
 use berth_model::core::time::Timestamp;
-use tokio::time::{Instant, sleep};
+use berth_model::state::View;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::{PERIOD, Worker, failure};
+use super::{Calls, PERIOD, failure};
 use crate::api::error::Error;
+use crate::job::{self, Job, Outcome, Settings, Worker};
 
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(600);
 /// Short enough for the two minutes of a Spot notice.
@@ -21,6 +24,20 @@ const LIST_INTERVAL: Duration = Duration::from_secs(30);
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest interval of a driver that keeps failing.
 const LONGEST_INTERVAL: Duration = Duration::from_secs(300);
+
+/// See the module.
+pub(in super::super) struct Catalogs {
+    calls: Calls,
+    /// By driver.
+    surveys: Mutex<BTreeMap<String, Survey>>,
+}
+
+/// When a driver was last called.
+struct Survey {
+    described_at: Option<Instant>,
+    /// `None` if the last round failed.
+    listed_at: Option<Instant>,
+}
 
 fn seen(machine: &berth_driver::Machine) -> Seen {
     match (machine.state, &machine.notice) {
@@ -60,40 +77,63 @@ fn shapes(description: &Description) -> Vec<Shape> {
     shapes
 }
 
-impl Worker {
-    pub(super) async fn watch(&self, driver: &Driver) {
-        let (mut described_at, mut failures) = (None, 0_u32);
-        loop {
-            let began = Instant::now();
-            match self.survey(driver, &mut described_at).await {
-                Ok(true) => failures = 0,
-                Ok(false) => failures += 1,
-                Err(error) => {
-                    tracing::debug!(%error, driver = driver.name(), "a machine driver's state was not recorded");
-                    sleep(PERIOD).await;
-                    continue;
-                }
-            }
-            let backoff = SHORT_INTERVAL.saturating_mul(1 << failures.saturating_sub(1).min(16));
-            sleep(backoff.min(LONGEST_INTERVAL)).await;
-            while failures == 0 && began.elapsed() < LIST_INTERVAL && !self.is_in_doubt(driver) {
-                sleep(PERIOD).await;
-            }
-        }
+// === impl Catalogs ===
+
+impl Worker for Catalogs {
+    type Key = String;
+
+    fn new(job: &Job) -> Self {
+        Self { calls: Calls::new(job), surveys: Mutex::default() }
     }
 
-    /// Removes the drivers that this controller does not have.
-    pub(super) async fn forget_drivers(&self) {
-        let known = self.shared.parts.consensus.view().asg().drivers.clone();
-        for name in known.keys().filter(|name| self.drivers.get(name).is_none()).cloned().collect::<Vec<_>>()
-        {
+    fn settings(&self) -> Settings {
+        let (timeout, backoff) = (self.calls.round_timeout(), (SHORT_INTERVAL, LONGEST_INTERVAL));
+        Settings { concurrency: usize::MAX, timeout, backoff, ..Settings::new("machine-driver", PERIOD) }
+    }
+
+    fn keys(&self, view: &View, _: Timestamp) -> Vec<String> {
+        if view.cluster_id().is_empty() || view.level() < autoscaling::LEVEL {
+            return Vec::new();
+        }
+        let drivers = &self.calls.drivers;
+        let due = drivers.iter().filter(|driver| self.is_due(driver)).map(|driver| driver.name().to_owned());
+        due.chain(view.asg().drivers.keys().filter(|name| drivers.get(name).is_none()).cloned()).collect()
+    }
+
+    async fn round(&self, name: String, _: Timestamp) -> Outcome {
+        let not_recorded =
+            |error| Outcome::failed(format!("cannot record the driver: {error}")).wake_in(PERIOD);
+        let Some(driver) = self.calls.drivers.get(&name) else {
             tracing::info!(driver = name, "a machine driver is not configured on this leader");
-            while self.commit(Command::RemoveDriver(name.clone()).into()).await.is_err() {
-                sleep(PERIOD).await;
-            }
+            let removed = self.calls.commit(Command::RemoveDriver(name).into()).await;
+            return removed.map_or_else(not_recorded, |_| Outcome::done(1, "removed the driver"));
+        };
+        if !self.is_due(driver) {
+            return Outcome::quiescent("listed the machines");
+        }
+        let mut described_at = self.surveys.lock().get(&name).and_then(|last| last.described_at);
+        let began = Instant::now();
+        let result = self.calls.survey(driver, &mut described_at).await;
+        let listed_at = matches!(result, Ok(None)).then_some(began);
+        self.surveys.lock().insert(name, Survey { described_at, listed_at });
+        match result {
+            Ok(None) => Outcome::quiescent("listed the machines").not_before(SHORT_INTERVAL),
+            Ok(Some(problem)) => Outcome::failed(problem),
+            Err(error) => not_recorded(error),
         }
     }
+}
 
+impl Catalogs {
+    fn is_due(&self, driver: &Driver) -> bool {
+        let listed_at = self.surveys.lock().get(driver.name()).and_then(|last| last.listed_at);
+        listed_at.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) || self.calls.is_in_doubt(driver)
+    }
+}
+
+// === impl Calls ===
+
+impl Calls {
     fn is_in_doubt(&self, driver: &Driver) -> bool {
         let whole = self.shared.parts.consensus.view();
         inventory::machines(&whole, driver.name()).any(|(view, machine)| {
@@ -101,12 +141,13 @@ impl Worker {
         })
     }
 
-    /// One round of calls. Returns whether the driver worked.
-    async fn survey(&self, driver: &Driver, described_at: &mut Option<Instant>) -> Result<bool, Error> {
+    /// One round of calls. Returns what is wrong with the driver.
+    async fn survey(
+        &self,
+        driver: &Driver,
+        described_at: &mut Option<Instant>,
+    ) -> Result<Option<String>, Error> {
         let whole = self.shared.parts.consensus.view();
-        if whole.cluster_id().is_empty() || whole.level() < autoscaling::LEVEL {
-            return Err(Error::Behind);
-        }
         let known = whole.asg().drivers.get(driver.name()).map(|known| (**known).clone());
         let mut record = autoscaling::Driver {
             name: driver.name().to_owned(),
@@ -131,7 +172,7 @@ impl Worker {
         let listed = Box::pin(self.compare(driver, &mut record, whole.cluster_id())).await?;
         record.problem = problem.or(listed);
         self.record(&record).await?;
-        Ok(record.problem.is_none())
+        Ok(record.problem)
     }
 
     async fn record(&self, record: &autoscaling::Driver) -> Result<(), Error> {
@@ -149,7 +190,7 @@ impl Worker {
         record: &mut autoscaling::Driver,
         installation: &str,
     ) -> Result<Option<String>, Error> {
-        let (before, listed_at) = (self.shared.parts.consensus.view(), self.shared.now());
+        let (before, listed_at) = (self.shared.parts.consensus.view(), self.now());
         let mut all = match driver.list(installation).await {
             Ok(all) => all,
             Err(error) => return Ok(Some(format!("list failed: {}", failure(&error).message))),
@@ -169,15 +210,17 @@ impl Worker {
         record.orphans = findings.orphans;
         for (region, machine) in findings.doubtful {
             let Some(id) = &machine.driver_id else { continue };
+            job::progress();
             let Ok(confirmed) = driver.get(id).await else { continue };
             let view = self.shared.parts.consensus.view().in_region(region.region());
             let Some(machine) = view.asg().machine(&machine.id) else { continue };
-            if let Some(command) = inventory::observed(&view, machine, seen(&confirmed), self.shared.now()) {
+            if let Some(command) = inventory::observed(&view, machine, seen(&confirmed), self.now()) {
                 self.commit(view.addressed(command)).await?;
             }
         }
         for orphan in all.iter().filter(|it| findings.expired.contains(&it.token)) {
             tracing::info!(driver = driver.name(), machine = orphan.token, "deleting an orphaned machine");
+            job::progress();
             if let Err(error) = driver.delete(Some(&orphan.id), &orphan.token).await {
                 return Ok(Some(format!(
                     "orphan {} cannot be deleted: {}",

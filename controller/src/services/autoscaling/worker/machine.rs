@@ -13,11 +13,14 @@ use berth_model::command::Command;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::host::{self, validate};
-use berth_model::state::State;
+use berth_model::state::{State, View};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::{Worker, failure};
+use super::{Calls, PERIOD, failure};
 use crate::api::error::Error;
+use crate::job::{self, At, Outcome, Settings, Worker};
 use crate::services::host::NewToken;
 
 /// How long a join token lasts beyond the group's join timeout. It covers `create` and its retries.
@@ -25,25 +28,37 @@ const TOKEN_MARGIN: Duration = Duration::from_secs(30 * 60);
 /// The interval at which `delete` is repeated while the machine is stopping, and for how long.
 const DELETE_POLL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(300));
 
+/// The pause after a scan, so that a busy cluster does not cause one for each log entry.
+const SCAN_PAUSE: Duration = Duration::from_millis(50);
+/// Calls of one kind that run at a time for each driver, so that one which hangs delays no other.
+const CALLS: usize = 32;
+
+/// The job that creates and deletes machines.
+pub(in super::super) struct Machines {
+    calls: Calls,
+    /// By driver and kind of call.
+    turns: Mutex<BTreeMap<(String, Work), Arc<Semaphore>>>,
+}
+
 /// What a machine needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Work {
+enum Work {
     Create,
     /// It has joined, so its join tokens go.
     DeleteTokens,
     Delete,
 }
 
-pub(super) struct Job {
-    pub(super) region: Option<Region>,
-    pub(super) machine: Arc<Machine>,
-    pub(super) work: Work,
+struct Job {
+    region: Option<Region>,
+    machine: Arc<Machine>,
+    work: Work,
 }
 
 // === impl Work ===
 
 impl Work {
-    pub(super) fn due(machine: &Machine, whole: &State, now: Timestamp) -> Option<Self> {
+    fn due(machine: &Machine, whole: &State, now: Timestamp) -> Option<Self> {
         let has_tokens = || machine.join_tokens.iter().any(|id| whole.hosts().token(id).is_some());
         let work = match machine.phase {
             Phase::Planned | Phase::Creating => machine.is_active().then_some(Self::Create),
@@ -55,22 +70,76 @@ impl Work {
     }
 }
 
-// === impl Worker ===
+// === impl Machines ===
 
-impl Worker {
-    pub(super) async fn work(&self, job: &Job) -> Result<(), Error> {
+impl Worker for Machines {
+    type Key = At<String>;
+
+    fn new(job: &job::Job) -> Self {
+        Self { calls: Calls::new(job), turns: Mutex::default() }
+    }
+
+    fn settings(&self) -> Settings {
+        // The limit is for each driver, in `turns`.
+        let (concurrency, timeout) = (usize::MAX, self.calls.round_timeout());
+        let settings = Settings::new("machine", PERIOD);
+        Settings { on_change: Some(SCAN_PAUSE), concurrency, timeout, backoff: (PERIOD, PERIOD), ..settings }
+    }
+
+    fn keys(&self, view: &View, now: Timestamp) -> Vec<Self::Key> {
+        job::in_regions(view, |state| {
+            let due = state.asg().machines().filter(|machine| Work::due(machine, view, now).is_some());
+            due.map(|machine| machine.id.clone()).collect()
+        })
+    }
+
+    async fn round(&self, at: Self::Key, _: Timestamp) -> Outcome {
+        let nothing = Outcome::quiescent("no call is due");
+        let Some(Job { machine, work, .. }) = self.due(&at) else { return nothing };
+        let new = || Arc::new(Semaphore::new(CALLS));
+        let turns =
+            Arc::clone(self.turns.lock().entry((machine.spec.driver.clone(), work)).or_insert_with(new));
+        let _turn = job::without_timeout(turns.acquire()).await;
+        // The machine may have changed during the wait.
+        let Some(job) = self.due(&at).filter(|job| job.work == work) else { return nothing };
+        match self.calls.work(&job).await {
+            // The machine's record has the time of the retry.
+            Ok(Some(failure)) => Outcome::failed(failure).wake_in(SCAN_PAUSE),
+            Ok(None) => Outcome::done(1, format!("{work:?} succeeded")),
+            Err(error) => Outcome::failed(format!("cannot record a step: {error}")),
+        }
+    }
+}
+
+impl Machines {
+    fn due(&self, At { region, key: id }: &At<String>) -> Option<Job> {
+        let view = self.calls.shared.parts.consensus.view();
+        let machine = Arc::clone(view.in_region(region.as_ref()).asg().machine(id)?);
+        let work = Work::due(&machine, &view, self.calls.now())?;
+        Some(Job { region: region.clone(), machine, work })
+    }
+}
+
+// === impl Calls ===
+
+impl Calls {
+    /// Returns the driver's error, if it had one.
+    async fn work(&self, job: &Job) -> Result<Option<String>, Error> {
         let missing = || berth_driver::Error::unknown("the driver is not configured on the leader");
         let step = match (job.work, self.drivers.get(&job.machine.spec.driver)) {
-            (Work::DeleteTokens, _) => return self.delete_tokens(&job.machine).await,
+            (Work::DeleteTokens, _) => return self.delete_tokens(&job.machine).await.map(|()| None),
             (Work::Create, None) => Some(Step::CreateFailed(failure(&missing()))),
             (Work::Delete, None) => Some(Step::DeleteFailed(failure(&missing()))),
             (Work::Create, Some(driver)) => Box::pin(self.create(job, driver)).await?,
             (Work::Delete, Some(driver)) => Some(Box::pin(self.delete(job, driver)).await?),
         };
-        match step {
-            Some(step) => self.step(job, step).await.map(drop),
-            None => Ok(()),
-        }
+        let Some(step) = step else { return Ok(None) };
+        let error = match &step {
+            Step::CreateFailed(failure) | Step::DeleteFailed(failure) => Some(failure.message.clone()),
+            Step::LaunchFailed(reason) => Some(reason.clone()),
+            _ => None,
+        };
+        self.step(job, step).await.map(|_| error)
     }
 
     async fn step(&self, job: &Job, step: Step) -> Result<bool, Error> {
@@ -124,7 +193,7 @@ impl Worker {
     }
 
     fn join_token(&self, job: &Job, token: &NewToken, join_timeout: Duration) -> Command {
-        let now = self.shared.now();
+        let now = self.now();
         validate::command(host::Command::CreateToken(host::JoinToken {
             id: token.hashed.id.clone(),
             hash: token.hashed.hash.clone(),

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::super::data_key::{DataKey, scope};
 use super::plan::{Planner, is_full};
 use super::step::{Call, Finished};
-use crate::client::Job;
+use crate::job::{self, Job};
 use crate::proposer::ProposeError;
 
 /// How soon a request's change of the stack, such as a cancellation, or one of its parent is noticed.
@@ -61,6 +61,8 @@ impl Runner {
     /// Returns when the stack has no operation in progress.
     pub(super) async fn run(mut self) -> Result<(), ApiError> {
         loop {
+            // Each call and each write has a timeout of its own.
+            job::progress();
             let view = self.job.feed.view().in_region(self.region.as_ref());
             let Some(stack) = view.stacks().stack(&self.id) else { return Ok(()) };
             let Some(operation) = stack.running() else { return Ok(()) };
@@ -78,7 +80,7 @@ impl Runner {
                 tables: view.stacks(),
                 key: &key,
                 entropy: &shared.parts.entropy,
-                now: shared.now(),
+                now: self.job.now(),
                 has_calls: !self.busy.is_empty(),
                 settled: &mut self.settled,
                 edits: Vec::new(),
@@ -199,7 +201,7 @@ impl Runner {
                 blueprint: blueprint.cloned(),
                 key: key.clone(),
                 is_repeated: !self.fresh.remove(&resource.token),
-                elapsed: self.job.handlers.shared().now().since(step.started_at),
+                elapsed: self.job.now().since(step.started_at),
             };
             self.calls.push(call.make().boxed());
         }

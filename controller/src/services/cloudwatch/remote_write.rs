@@ -1,0 +1,66 @@
+//! The job that sends each minute of metrics to the URL of `--remote-write`.
+//!
+//! It reads the leader's own copy, so nothing waits in a queue. After an outage it sends the minutes that the endpoint missed.
+
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::job::{self, Everything, Job, Outcome, Settings, Worker};
+use crate::store::metrics::{forward, minute};
+
+const PERIOD: Duration = Duration::from_secs(5);
+/// How long after its end a minute has been stored.
+const LATE: Duration = Duration::from_secs(15);
+/// Older minutes are not sent after an outage.
+const BACKLOG_MINUTES: u32 = 60;
+/// The shortest time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// See the module.
+pub(super) struct RemoteWrite {
+    job: Job,
+    /// The first minute that has not been sent.
+    next: Mutex<Option<u32>>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl Worker for RemoteWrite {
+    type Key = Everything;
+
+    fn new(job: &Job) -> Self {
+        Self { job: job.clone(), next: Mutex::default(), warned_at: Mutex::default() }
+    }
+
+    fn settings(&self) -> Settings {
+        Settings { backoff: (PERIOD, PERIOD), ..Settings::new("remote-write", PERIOD) }
+    }
+
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
+        self.job.remote_write.iter().map(|_| Everything).collect()
+    }
+
+    async fn round(&self, _: Everything, now: Timestamp) -> Outcome {
+        let (url, end) = (self.job.remote_write.as_deref().unwrap_or_default(), minute(now.minus(LATE)));
+        // The previous leader has sent the earlier minutes.
+        let next = *self.next.lock().get_or_insert_with(|| end.saturating_sub(1));
+        let from = next.clamp(end.saturating_sub(BACKLOG_MINUTES), end);
+        *self.next.lock() = Some(from);
+        for minute in from..end {
+            if let Err((error, wait)) = forward::send(&self.job.metrics, &self.job.web, url, minute).await {
+                let mut warned_at = self.warned_at.lock();
+                if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                    tracing::warn!(%error, "cannot send metrics to the --remote-write endpoint; retrying");
+                    *warned_at = Some(Instant::now());
+                }
+                return Outcome::failed(error).not_before(wait);
+            }
+            *self.next.lock() = Some(minute + 1);
+            job::progress();
+        }
+        Outcome::quiescent(format!("sent {} minutes", end - from))
+    }
+}

@@ -1,0 +1,141 @@
+//! Limits the attempts of all queues, so that a slow or frozen destination delays no other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until};
+
+use super::limits::{ATTEMPTS, ATTEMPTS_PER_DESTINATION};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub(super) struct Gate {
+    all: Arc<Semaphore>,
+    /// Half as many, for attempts of [`Priority::Low`].
+    low: Arc<Semaphore>,
+    /// By ARN.
+    destinations: Mutex<BTreeMap<String, Arc<Load>>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// The only attempt of a healthy queue.
+    High,
+    /// A further attempt of a queue, or one of a failing queue.
+    Low,
+}
+
+/// The right to make one attempt.
+pub(super) struct Permit {
+    _permits: [Option<OwnedSemaphorePermit>; 3],
+    _load: Arc<Load>,
+}
+
+/// What is in progress at one destination.
+struct Load {
+    attempts: Arc<Semaphore>,
+    /// The start of the current second, and the attempts in it.
+    window: Mutex<(Instant, u32)>,
+}
+
+// === impl Gate ===
+
+impl Gate {
+    pub(super) fn new() -> Self {
+        let semaphore = |permits| Arc::new(Semaphore::new(permits));
+        Self { all: semaphore(ATTEMPTS), low: semaphore(ATTEMPTS / 2), destinations: Mutex::default() }
+    }
+
+    /// Waits for a turn at a destination that accepts `rate` attempts a second.
+    pub(super) async fn admit(&self, arn: &str, rate: u32, priority: Priority) -> Permit {
+        let load = self.load(arn);
+        // First, so that those who wait for a frozen destination hold nothing that others need.
+        let own = Arc::clone(&load.attempts).acquire_owned().await.ok();
+        while let Err(next_second) = load.count(rate) {
+            sleep_until(next_second).await;
+        }
+        let low = match priority {
+            Priority::High => None,
+            Priority::Low => Arc::clone(&self.low).acquire_owned().await.ok(),
+        };
+        Permit { _permits: [own, low, Arc::clone(&self.all).acquire_owned().await.ok()], _load: load }
+    }
+
+    /// A turn of [`Priority::Low`], if one is free now.
+    pub(super) fn try_admit(&self, arn: &str, rate: u32) -> Option<Permit> {
+        let (load, take) = (self.load(arn), |it: &Arc<Semaphore>| Arc::clone(it).try_acquire_owned().ok());
+        let permits = [take(&load.attempts)?, take(&self.low)?, take(&self.all)?];
+        load.count(rate).ok().map(|()| Permit { _permits: permits.map(Some), _load: load })
+    }
+
+    /// Forgets the destinations that are idle.
+    pub(super) fn prune(&self) {
+        self.destinations
+            .lock()
+            .retain(|_, it| Arc::strong_count(it) > 1 || it.window.lock().0.elapsed() < SECOND);
+    }
+
+    fn load(&self, arn: &str) -> Arc<Load> {
+        let new = || {
+            let attempts = Arc::new(Semaphore::new(ATTEMPTS_PER_DESTINATION));
+            Arc::new(Load { attempts, window: Mutex::new((Instant::now(), 0)) })
+        };
+        Arc::clone(self.destinations.lock().entry(arn.to_owned()).or_insert_with(new))
+    }
+}
+
+// === impl Load ===
+
+impl Load {
+    /// Counts an attempt. If this second has had `rate`, the error is the start of the next.
+    fn count(&self, rate: u32) -> Result<(), Instant> {
+        let mut window = self.window.lock();
+        if window.0.elapsed() >= SECOND {
+            *window = (Instant::now(), 0);
+        }
+        if window.1 >= rate {
+            return Err(window.0 + SECOND);
+        }
+        window.1 += 1;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::task::unconstrained;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn frozen_destinations_leave_room_for_a_healthy_one() {
+        let (gate, mut held) = (Gate::new(), Vec::new());
+        let first = |arn: &str| unconstrained(gate.admit(arn, u32::MAX, Priority::High)).now_or_never();
+        held.extend((0..1_000).filter_map(|_| first("one frozen endpoint")));
+        assert_eq!(held.len(), ATTEMPTS_PER_DESTINATION);
+        for number in 0..200 {
+            let arn = format!("frozen {number}");
+            held.extend(first(&arn));
+            held.extend((0..7).filter_map(|_| gate.try_admit(&arn, u32::MAX)));
+        }
+        assert!(gate.try_admit("healthy", u32::MAX).is_none());
+        assert!(first("healthy").is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_destination_gets_no_more_than_its_rate() {
+        let (gate, began) = (Gate::new(), Instant::now());
+        assert_eq!([(); 3].map(|()| gate.try_admit("a", 2).is_some()), [true, true, false]);
+        gate.prune();
+        drop(gate.admit("a", 2, Priority::High).await);
+        assert_eq!(began.elapsed(), SECOND);
+        tokio::time::advance(SECOND).await;
+        gate.prune();
+        assert!(gate.destinations.lock().is_empty());
+    }
+}

@@ -1,0 +1,62 @@
+//! Keys whose last round failed, with the error and the backoff of each.
+//!
+//! Ending the process would not help: the next leader would act on the same state and fail too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Key;
+
+/// Keys in a status, and characters of each message: an error can quote its input.
+const LISTED: usize = 20;
+const MESSAGE_LENGTH: usize = 500;
+
+/// The failing keys of one reconciler.
+#[derive(Debug)]
+pub(super) struct Failures<K> {
+    keys: BTreeMap<K, Entry>,
+    /// The first and the longest delay.
+    backoff: (Duration, Duration),
+}
+
+#[derive(Debug)]
+struct Entry {
+    message: String,
+    delay: Duration,
+}
+
+/// Cuts a message to the length that a status holds.
+pub(super) fn shorten(message: &str) -> String {
+    message.chars().take(MESSAGE_LENGTH).collect()
+}
+
+// === impl Failures ===
+
+impl<K: Key> Failures<K> {
+    pub(super) fn new(backoff: (Duration, Duration)) -> Self {
+        Self { keys: BTreeMap::new(), backoff }
+    }
+
+    /// Records a failure and returns the delay before the retry.
+    pub(super) fn add(&mut self, key: &K, message: &str) -> Duration {
+        let (first, longest) = self.backoff;
+        let delay = self.keys.get(key).map_or(first, |entry| entry.delay.saturating_mul(2).min(longest));
+        self.keys.insert(key.clone(), Entry { message: shorten(message), delay });
+        delay
+    }
+
+    /// Returns whether the key was failing.
+    pub(super) fn remove(&mut self, key: &K) -> bool {
+        self.keys.remove(key).is_some()
+    }
+
+    pub(super) fn contains(&self, key: &K) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// The first keys with their messages, and the number of all.
+    pub(super) fn report(&self) -> (BTreeMap<String, String>, usize) {
+        let listed = self.keys.iter().take(LISTED);
+        (listed.map(|(key, entry)| (key.to_string(), entry.message.clone())).collect(), self.keys.len())
+    }
+}

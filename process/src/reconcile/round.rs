@@ -1,0 +1,84 @@
+//! Runs one round in a task of its own, and turns a panic or a hang into an error.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::Outcome;
+use crate::shutdown::panic_text;
+
+tokio::task_local! {
+    static ACTIVITY: Arc<Mutex<Activity>>;
+}
+
+/// What the timeout of a round is measured from.
+#[derive(Clone, Copy)]
+struct Activity {
+    progress_at: Instant,
+    /// Calls of [`without_timeout`] that have not returned.
+    waits: usize,
+}
+
+/// Ends one wait when it is dropped.
+struct Wait;
+
+/// Restarts the timeout of the calling round. Outside a round it does nothing.
+pub fn progress() {
+    note(|_| {});
+}
+
+/// Awaits something that is bounded by other means, such as a turn at a semaphore. The round cannot time out meanwhile.
+pub async fn without_timeout<T>(future: impl Future<Output = T>) -> T {
+    note(|activity| activity.waits += 1);
+    let _wait = Wait;
+    future.await
+}
+
+/// Runs a round to its end. The error describes a panic or a hang. Dropping the future cancels the round.
+pub(super) async fn run(round: BoxFuture<'static, Outcome>, timeout: Duration) -> Result<Outcome, String> {
+    let activity = Arc::new(Mutex::new(Activity { progress_at: Instant::now(), waits: 0 }));
+    // In a task of its own, a round that blocks its thread does not block the other keys.
+    let mut task = JoinSet::new();
+    task.spawn(ACTIVITY.scope(Arc::clone(&activity), AssertUnwindSafe(round).catch_unwind()));
+    loop {
+        let Activity { progress_at, waits } = *activity.lock();
+        let now = Instant::now();
+        let deadline = if waits > 0 { now } else { progress_at } + timeout;
+        if deadline <= now {
+            return Err(format!("the round made no progress for {timeout:?}"));
+        }
+        tokio::select! {
+            biased;
+            // Cancel-safe: the task stays in its set.
+            ended = task.join_next() => return match ended {
+                Some(Ok(result)) => result.map_err(|panic| panic_text(&*panic)),
+                // Only a runtime that shuts down cancels the task.
+                Some(Err(_)) | None => Ok(Outcome::quiescent("cancelled")),
+            },
+            // Cancel-safe: the deadline is computed again.
+            () = sleep_until(deadline) => {}
+        }
+    }
+}
+
+// === impl Wait ===
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        note(|activity| activity.waits = activity.waits.saturating_sub(1));
+    }
+}
+
+fn note(change: impl FnOnce(&mut Activity)) {
+    let _outside_a_round = ACTIVITY.try_with(|activity| {
+        let mut activity = activity.lock();
+        activity.progress_at = Instant::now();
+        change(&mut activity);
+    });
+}
