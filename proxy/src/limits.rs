@@ -54,7 +54,7 @@ pub(crate) const HEAD_BYTES: usize = 64 << 10;
 /// Connections to one target that wait for the next request.
 pub(crate) const IDLE_CONNECTIONS: usize = 256;
 
-/// Attempts for one request, most of which find that a kept connection is closed.
+/// Attempts for one request, including those that sent nothing. At most two of them reach a target.
 pub(crate) const ATTEMPTS: usize = 8;
 
 /// Addresses in `X-Forwarded-For`; a request that has come a longer way is going in circles.

@@ -1,7 +1,7 @@
 //! One request: to a target, and its answer back.
 //!
-//! It is sent twice only if the first target cannot have carried it out: nobody took the connection, nothing of the request was sent, or it is one
-//! that may be repeated and came too late on a kept connection. One that changes nothing is asked of another target once, when the first was lost.
+//! A request that a target may have received is sent at most once more, because it may be what crashed that target. Source: RFC 9110,
+//! section 9.2.2. Attempts that sent nothing do not count.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -26,6 +26,7 @@ use crate::balancing::routes::Routes;
 use crate::balancing::target::{Busy, Target, Way};
 use crate::http::access_log::{Record, Visit};
 use crate::http::headers::Origin;
+use crate::http::pool::Reuse;
 use crate::http::relay::head::Spelling;
 use crate::http::response::{self, Answer, Fault, Relayed};
 use crate::http::rule::{Action, Forward};
@@ -51,8 +52,12 @@ enum Attempt {
     Answered(Response<Download>, Busy),
     /// Nothing happened: it can go elsewhere, with this body.
     Untouched(Watched),
-    /// Its target was lost over a request that changes nothing: another one may answer it.
-    Unanswered(Watched),
+    /// The connection ended without a response, and the request is safe to repeat. `was_reused` means that the target may only have
+    /// closed an idle connection.
+    Unanswered {
+        body: Watched,
+        was_reused: bool,
+    },
     /// Somebody may have carried it out.
     Lost(Fault),
 }
@@ -118,7 +123,9 @@ async fn forward(
         return Ok(response::prove(proof));
     }
     headers::trace(&mut head.headers, traffic.clock(), traffic.entropy());
-    let (mut tried, mut was_lost) = (Vec::new(), false);
+    let (mut tried, mut is_repeated) = (Vec::new(), false);
+    // The target whose reused connection failed. It gets the repetition if there is no other.
+    let mut suspect: Option<Arc<Target>> = None;
     for number in 0..limits::ATTEMPTS {
         // Each attempt is by the table of its moment.
         let later = (number > 0).then(|| traffic.routes());
@@ -138,16 +145,27 @@ async fn forward(
         let group = forward.group(&head.headers, traffic.entropy()).ok_or(Fault::NoTarget)?;
         check_protocol(head, group.protocol)?;
         let fault = if tried.is_empty() { Fault::NoTarget } else { Fault::BadGateway };
-        let known = group.known(&head.headers).filter(|target| !tried.contains(&target.address));
+        let is_suspect = |target: &Target| suspect.as_ref().is_some_and(|it| it.address == target.address);
+        // A closed idle connection must not end a sticky session.
+        let known = group.known(&head.headers).filter(|it| !tried.contains(&it.address) || is_suspect(it));
         if known.is_some() && tried.is_empty() {
             group.tally.asked();
         }
-        let target = &known.or_else(|| group.next(&tried, traffic.entropy())).ok_or(fault)?;
+        let mut chosen = known.or_else(|| group.next(&tried, traffic.entropy()));
+        // With no healthy target left, `next` falls back to unhealthy ones.
+        if chosen.as_ref().is_none_or(|it| !it.is_well() || is_suspect(it)) {
+            chosen = suspect.take().or(chosen);
+        }
+        let target = &chosen.ok_or(fault)?;
         // It has left since the table was looked at: there is another one.
         let Some(busy) = target.begin() else { continue };
-        let can_repeat = head.method.is_idempotent() && body.is_end_stream();
+        let reuse = match head.method.is_idempotent() && body.is_end_stream() {
+            _ if is_repeated => Reuse::Never,
+            true => Reuse::Any,
+            false => Reuse::Checked,
+        };
         let sender = if is_http2(group.protocol) { Sender::Hyper } else { sender };
-        let Ok(connection) = target.connect(traffic.scope(), (sender, can_repeat), pace.idle_timeout()).await
+        let Ok(connection) = target.connect(traffic.scope(), (sender, reuse), pace.idle_timeout()).await
         else {
             group.tally.unreachable();
             tried.push(target.address);
@@ -180,13 +198,15 @@ async fn forward(
             }
             Attempt::Lost(fault) => return Err(fault),
             Attempt::Untouched(whole) => body = whole,
-            // What ends two of them would end them all.
-            Attempt::Unanswered(_) if was_lost => return Err(Fault::BadGateway),
-            Attempt::Unanswered(whole) => {
-                if let Some(judge) = &target.judge {
+            // A request that crashes two targets would crash them all.
+            Attempt::Unanswered { .. } if is_repeated => return Err(Fault::BadGateway),
+            Attempt::Unanswered { body: whole, was_reused } => {
+                if was_reused {
+                    suspect = Some(Arc::clone(target));
+                } else if let Some(judge) = &target.judge {
                     judge.note(false);
                 }
-                (body, was_lost) = (whole, true);
+                (body, is_repeated) = (whole, true);
                 tried.push(target.address);
             }
         }
@@ -222,8 +242,9 @@ async fn attempt(
         Some(Ok(response)) => Attempt::Answered(response, busy),
         Some(Err(unsent)) => match unsent {
             Some(body) => Attempt::Untouched(body),
-            None if can_repeat => Attempt::Untouched(Watched::none(pace.clone())),
-            None if is_harmless => Attempt::Unanswered(Watched::none(pace.clone())),
+            None if can_repeat || is_harmless => {
+                Attempt::Unanswered { body: Watched::none(pace.clone()), was_reused: is_kept }
+            }
             None => Attempt::Lost(Fault::BadGateway),
         },
     }

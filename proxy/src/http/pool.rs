@@ -27,6 +27,17 @@ struct Entry {
     expires: Instant,
 }
 
+/// Which pooled connections a request may use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    /// The request can be repeated if the target has just closed the connection.
+    Any,
+    /// It cannot, so the runtime first gets a chance to notice a close.
+    Checked,
+    /// It is the last attempt, which must not fail on another connection that the target has closed.
+    Never,
+}
+
 // === impl Pool ===
 
 impl Pool {
@@ -77,16 +88,17 @@ impl Pool {
 // === impl Target ===
 
 impl Target {
-    /// A connection, and whether it has had a request before. Before a request that must not be repeated, the runtime gets a chance to notice that
-    /// the target has closed it.
+    /// A connection, and whether it has had a request before.
     pub(crate) async fn connect(
         &self,
         connections: &Shutdown,
-        (sender, can_repeat): (Sender, bool),
+        (sender, reuse): (Sender, Reuse),
         idle_timeout: Duration,
     ) -> io::Result<(Connection, bool)> {
-        while let Some(mut kept) = self.pool.take(sender) {
-            if !can_repeat {
+        while reuse != Reuse::Never
+            && let Some(mut kept) = self.pool.take(sender)
+        {
+            if reuse == Reuse::Checked {
                 yield_now().await;
             }
             if kept.is_ready().await {

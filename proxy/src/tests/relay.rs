@@ -1,7 +1,8 @@
 //! What depends on real connections is the same whether the relay or hyper serves a request.
 
 use std::io::{Read as _, Write as _};
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use berth_proto::traffic::v1 as wire;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::rt::Executor as _;
 use hyper_util::rt::TokioIo;
 
-use super::{Server, connect, ok, read, send, start_with, unchecked, until};
+use super::{Server, connect, ok, read, send, start, start_with, unchecked, until};
 use crate::http::upstream::Spawner;
 
 /// Headers that select the relay and hyper.
@@ -64,6 +65,31 @@ async fn only_a_repeatable_request_is_retried_when_a_reused_connection_fails() {
         let posts = (0..3).map(|_| status(post("buy", headers))).collect::<Vec<_>>();
         assert!(posts.contains(&"502".to_owned()), "{posts:?}");
         assert_eq!(server.count(), before + posts.len());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_crashes_its_target_is_sent_at_most_twice() {
+    for (method, headers) in [("GET", PATHS[0]), ("GET", PATHS[1]), ("DELETE", PATHS[0])] {
+        let crashes = Arc::new(AtomicUsize::new(0));
+        let servers = [(); 6].map(|()| {
+            let crashes = Arc::clone(&crashes);
+            Server::start(move |request| {
+                let is_fatal = request.contains("/crash");
+                crashes.fetch_add(is_fatal.into(), Ordering::SeqCst);
+                ok("fine").filter(|_| !is_fatal)
+            })
+        });
+        let (_traffic, port, _shutdown) = start(&servers.each_ref()).await;
+        let mut client = connect(port);
+        let mut status = |request: String| {
+            client.write_all(request.as_bytes()).unwrap();
+            read(&mut client).unwrap()[9..12].to_owned()
+        };
+        // Every target gets a pooled connection, as on a busy listener.
+        (0..24).for_each(|_| assert_eq!(status(get("/", headers)), "200"));
+        assert_eq!(status(get("/crash", headers).replace("GET", method)), "502");
+        assert!((1..=2).contains(&crashes.load(Ordering::SeqCst)), "{method}: {crashes:?}");
     }
 }
 
