@@ -1,11 +1,16 @@
 //! Documents that people hand in: JSON as AWS writes it, or YAML, from a file or standard input.
 
 use std::io::Read as _;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use libyaml_safer::EventData;
 use serde_json::Value;
 
 use crate::failure::{Failure, OrUsage as _};
 use crate::json::{self, Described};
+
+/// The recursion limit of serde_yaml_ng.
+const YAML_DEPTH: usize = 128;
 
 /// No document that the API takes is anywhere near this size; a larger one is the wrong file.
 const MAX_BYTES: u64 = 4 * 1024 * 1024;
@@ -92,15 +97,44 @@ pub(crate) fn parse_document(text: &str) -> Result<Value, String> {
             format!("not valid JSON: {error}{remedy}")
         });
     }
+    check_depth(text)?;
     let broken = |error: serde_yaml_ng::Error| format!("not valid YAML: {error}");
     let mut document: serde_yaml_ng::Value = serde_yaml_ng::from_str(text).map_err(broken)?;
     document.apply_merge().map_err(broken)?;
     serde_yaml_ng::from_value(document).map_err(broken)
 }
 
+/// serde_yaml_ng scans a whole document before it checks the depth, which takes quadratic time in nested brackets.
+fn check_depth(text: &str) -> Result<(), String> {
+    // libyaml-safer 0.3 panics if the input ends inside a line of a block scalar.
+    let text = format!("{}\n", text.trim_start_matches('\u{feff}'));
+    let (mut parser, mut depth) = (libyaml_safer::Parser::new(), 0_usize);
+    parser.set_input(text.as_bytes());
+    // Syntax errors are left to the parser that follows, which also stops there.
+    while let Ok(Ok(event)) = catch_unwind(AssertUnwindSafe(|| parser.parse())) {
+        match event.data {
+            EventData::StreamEnd => break,
+            EventData::SequenceStart { .. } | EventData::MappingStart { .. } => depth += 1,
+            EventData::SequenceEnd | EventData::MappingEnd => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        if depth > YAML_DEPTH {
+            let line = event.start_mark.line + 1;
+            return Err(format!("line {line}: values are nested more than {YAML_DEPTH} levels deep"));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deep_nesting_is_rejected_before_the_rest_is_read() {
+        let text = format!("a: {}{}", "[".repeat(500_000), "]".repeat(500_000));
+        assert_eq!(parse_document(&text).unwrap_err(), "line 1: values are nested more than 128 levels deep");
+    }
 
     #[test]
     fn json_and_yaml_read_alike() {

@@ -12,7 +12,7 @@ fuzz_target!(init: drop(std::panic::take_hook()), |text: &str| {
     let Ok(template) = Template::parse(text) else { return };
     let arguments = template.parameters.iter().map(|(name, parameter)| {
         let value = parameter.default.clone().unwrap_or_default();
-        let _ = parameter.check(&value);
+        let _ = parameter.check(&value, &mut Default::default());
         (name.clone(), Argument { value, ..Argument::default() })
     });
     let inputs = Inputs { arguments: arguments.collect(), lookups: Vec::new() };

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-pub use self::parameter::{Argument, Parameter};
+pub use self::parameter::{Argument, Parameter, PatternBudget};
 use crate::limits::{ENTRIES, NAME_BYTES, RESOURCES, TEMPLATE_BYTES};
 
 const SECTIONS: [&str; 10] = [

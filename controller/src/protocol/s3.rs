@@ -233,6 +233,12 @@ impl Exchange {
     }
 
     fn finish(&self, mut response: Response) -> S3Result<Response> {
+        if self.body.is_too_large() {
+            return Err(error::new(
+                "MaxMessageLengthExceeded",
+                format!("The request exceeds {XML_BYTES} bytes."),
+            ));
+        }
         if self.body.found_no_room() {
             return Err(error::slow_down("Too many large requests, or an aws-chunked chunk is too large."));
         }

@@ -212,8 +212,22 @@ Resources: {A: {Type: T}}",
         ("Kinds", "a, b", None),
         ("Kinds", "a,c", Some("failed to satisfy constraint: a or b")),
     ] {
-        assert_eq!(template.parameters[name].check(value).err().as_deref(), expected, "{name} {value}");
+        let checked = template.parameters[name].check(value, &mut Default::default());
+        assert_eq!(checked.err().as_deref(), expected, "{name} {value}");
     }
+}
+
+#[test]
+fn the_patterns_of_a_template_share_one_budget() {
+    let checked = |pattern: &str| {
+        let text = format!(
+            "Parameters: {{P: {{Type: String, AllowedPattern: '{pattern}'}}}}\nResources: {{A: {{Type: T}}}}"
+        );
+        let (template, mut budget) = (Template::parse(&text).unwrap(), Default::default());
+        (0..200).take_while(|_| template.parameters["P"].check("web", &mut budget).is_ok()).count()
+    };
+    assert_eq!(checked(r"[\w+=,.@-]{1,64}"), 200);
+    assert!(checked(r"\p{L}{1,1000}") < 20);
 }
 
 fn expressions() -> impl Strategy<Value = Value> {

@@ -1,6 +1,6 @@
 //! The parameters of a template: their declarations, and the checks of their values.
 
-use regex::RegexBuilder;
+use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -9,8 +9,17 @@ use crate::limits::PARAMETER_BYTES;
 
 /// The type of a parameter whose value is read from Parameter Store.
 const FROM_STORE: &str = "AWS::SSM::Parameter::Value<";
-/// The compiled size of an `AllowedPattern`.
-const PATTERN_BYTES: usize = 1 << 20;
+/// The compiled sizes that are tried for an `AllowedPattern`. The library tells only whether a pattern fits a size.
+const PATTERN_SIZES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
+/// What the patterns of one template may cost together. Each attempt costs its size, and [`TEXT_COST`] for each byte of the pattern.
+const PATTERNS_COST: usize = 16 << 20;
+const TEXT_COST: usize = 64;
+
+/// Bounds the time that the patterns of one template take to compile.
+#[derive(Debug, Default)]
+pub struct PatternBudget {
+    spent: usize,
+}
 
 /// The declaration of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +87,7 @@ impl Parameter {
     }
 
     /// Checks a value against the constraints. The message completes "Parameter 'NAME' ", and never has the value.
-    pub fn check(&self, value: &str) -> Result<(), String> {
+    pub fn check(&self, value: &str, budget: &mut PatternBudget) -> Result<(), String> {
         if value.len() > PARAMETER_BYTES {
             return Err(format!("must have at most {PARAMETER_BYTES} bytes"));
         }
@@ -87,8 +96,14 @@ impl Parameter {
         } else {
             vec![value]
         };
-        let checked =
-            items.iter().try_for_each(|item| self.check_item(item)).and_then(|()| self.check_pattern(&items));
+        let mut checked = items.iter().try_for_each(|item| self.check_item(item));
+        if checked.is_ok()
+            && let Some(pattern) = text(&self.declaration["AllowedPattern"])
+            && let Some(regex) = budget.compile(&pattern, value)?
+            && !items.iter().all(|item| regex.is_match(item.as_bytes()))
+        {
+            checked = Err(format!("must match pattern {pattern}"));
+        }
         checked.map_err(|problem| match text(&self.declaration["ConstraintDescription"]) {
             Some(description) => format!("failed to satisfy constraint: {description}"),
             None => problem,
@@ -112,15 +127,31 @@ impl Parameter {
             _ => Ok(()),
         }
     }
+}
 
-    /// Patterns are Java's. One with lookaround or backreferences, which can take exponential time, is not checked.
-    fn check_pattern(&self, items: &[&str]) -> Result<(), String> {
-        let Some(pattern) = text(&self.declaration["AllowedPattern"]) else { return Ok(()) };
-        match RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES).build() {
-            Ok(regex) if !items.iter().all(|item| regex.is_match(item)) => {
-                Err(format!("must match pattern {pattern}"))
+// === impl PatternBudget ===
+
+impl PatternBudget {
+    /// Patterns are Java's. `None` for one that is too large, or has lookaround or backreferences, which can take exponential time.
+    fn compile(&mut self, pattern: &str, value: &str) -> Result<Option<Regex>, String> {
+        // On ASCII both modes agree, and classes such as `\w` are a thousand times smaller without Unicode.
+        let needs_unicode = !value.is_ascii()
+            || !pattern.is_ascii()
+            || [r"\p", r"\P", r"\u", r"\x"].iter().any(|it| pattern.contains(it));
+        for size in PATTERN_SIZES {
+            self.spent += size + pattern.len() * TEXT_COST;
+            if self.spent > PATTERNS_COST {
+                return Err("cannot be checked: the AllowedPatterns of the template are too large".to_owned());
             }
-            _ => Ok(()),
+            match RegexBuilder::new(&format!("^(?:{pattern})$"))
+                .unicode(needs_unicode)
+                .size_limit(size)
+                .build()
+            {
+                Err(regex::Error::CompiledTooBig(_)) => {}
+                built => return Ok(built.ok()),
+            }
         }
+        Ok(None)
     }
 }

@@ -136,6 +136,8 @@ assert status == 405 and b"MethodNotAllowed" in body, "Terraform falls back from
 refused("MetadataTooLarge", s3.put_object, **B, Key="a", Metadata={"a": "x" * 2048})
 refused("AccessDenied", s3.get_object, **B, Key="a", ExpectedBucketOwner="111111111111")
 
+refused("MaxMessageLengthExceeded", s3.delete_objects, **B, Delete={"Objects": [{"Key": "k" * 1000}] * 4500})
+refused("MaxMessageLengthExceeded", s3.put_bucket_policy, **B, Policy=" " * 4_500_000 + "{}")
 refused("BucketNotEmpty", s3.delete_bucket, **B)
 everything = [{"Key": one["Key"], "VersionId": one["VersionId"]} for one in s3.list_object_versions(**B)["Versions"]]
 assert s3.delete_objects(**B, Delete={"Objects": everything})["Deleted"] == everything

@@ -29,6 +29,9 @@ struct Inner {
     copy: Option<Vec<u8>>,
     was_read: bool,
     found_no_room: bool,
+    /// How much more may be read, if there is a limit.
+    allowance: Option<usize>,
+    is_too_large: bool,
 }
 
 // === impl Metered ===
@@ -46,6 +49,15 @@ impl Metered {
     /// Starts to copy the body, which must be one that s3s limits.
     pub(super) fn record(&self) {
         self.0.lock().copy = Some(Vec::new());
+    }
+
+    /// Fails the body when it exceeds this size.
+    pub(super) fn limit(&self, bytes: usize) {
+        self.0.lock().allowance = Some(bytes);
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        self.0.lock().is_too_large
     }
 
     pub(super) fn recorded(&self) -> Vec<u8> {
@@ -94,7 +106,13 @@ impl HttpBody for Metered {
 impl Inner {
     fn admit(&mut self, frame: Frame<Bytes>) -> io::Result<Frame<Bytes>> {
         self.was_read = true;
-        let bytes = u32::try_from(frame.data_ref().map_or(0, Bytes::len)).unwrap_or(u32::MAX);
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        if self.allowance.is_some_and(|allowance| bytes > allowance) {
+            self.is_too_large = true;
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.allowance = self.allowance.map(|allowance| allowance - bytes);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         let Ok(more) = ROOM.try_acquire_many(bytes) else {
             self.found_no_room = true;
             return Err(io::ErrorKind::OutOfMemory.into());

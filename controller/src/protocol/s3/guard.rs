@@ -6,6 +6,7 @@ use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 
 use super::{Exchange, Service, convert, error, operations};
+use crate::services::s3::limits::XML_BYTES;
 
 /// Headers by the start of their names, and what they ask for.
 const UNSUPPORTED: [(&str, &str); 9] = [
@@ -49,6 +50,10 @@ impl S3Access for Service {
         }
         if self.0.is_legacy && !LEGACY.contains(&operation) {
             return Err(error::denied(format!("{operation} requires Signature Version 4.")));
+        }
+        // s3s has this limit too, but reports it as an internal error, which clients retry.
+        if !matches!(operation, "PutObject" | "UploadPart") {
+            self.0.body.limit(XML_BYTES);
         }
         if operation == "CreateBucket" {
             self.0.body.record();

@@ -10,7 +10,7 @@ use berth_model::core::tag;
 use berth_model::state::View;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
-use berth_stack::template::{Argument, Template};
+use berth_stack::template::{Argument, PatternBudget, Template};
 use berth_stack::{Api as _, Failure, nested};
 use serde_json::{Value, json};
 
@@ -61,7 +61,9 @@ pub(super) async fn propose(wanted: Wanted<'_>, subject: &Subject) -> Result<Pro
     };
     let text = wanted.template.clone();
     let template = Arc::new(compute(move || Template::parse(&text)).await?.map_err(invalid)?);
-    let mut arguments = arguments(&template, wanted.parameters, &previous)?;
+    let (declared, given) = (Arc::clone(&template), wanted.parameters.to_vec());
+    let known = previous.arguments.clone();
+    let mut arguments = compute(move || arguments(&declared, &given, &known)).await??;
     resolve_stored(&template, &mut arguments, &subject.account).await?;
     let (blueprint, mut problems) =
         evaluate(template, Inputs { arguments, lookups: Vec::new() }, subject).await?;
@@ -126,7 +128,7 @@ fn check_capabilities(needed: Option<&str>, given: &[String]) -> Result<(), ApiE
 fn arguments(
     template: &Template,
     given: &[pb::Parameter],
-    previous: &Inputs,
+    previous: &BTreeMap<String, Argument>,
 ) -> Result<BTreeMap<String, Argument>, ApiError> {
     let given: BTreeMap<_, _> =
         given.iter().map(|parameter| (parameter.parameter_key(), parameter)).collect();
@@ -136,11 +138,12 @@ fn arguments(
         return Err(invalid(format!("Parameters: [{}] do not exist in the template", unknown.join(", "))));
     }
     let (mut arguments, mut missing) = (BTreeMap::new(), Vec::new());
+    let mut budget = PatternBudget::default();
     for (name, parameter) in &template.parameters {
         let mut is_hidden = parameter.is_hidden;
         let value = match given.get(name.as_str()) {
             Some(given) if given.use_previous_value() => {
-                let old = previous.arguments.get(name).filter(|_| given.parameter_value().is_empty());
+                let old = previous.get(name).filter(|_| given.parameter_value().is_empty());
                 let old = old.ok_or_else(|| {
                     invalid(format!(
                         "Parameter '{name}' has UsePreviousValue, and also a value or no previous one."
@@ -156,7 +159,9 @@ fn arguments(
             missing.push(name.as_str());
             continue;
         };
-        parameter.check(&value).map_err(|problem| invalid(format!("Parameter '{name}' {problem}")))?;
+        parameter
+            .check(&value, &mut budget)
+            .map_err(|problem| invalid(format!("Parameter '{name}' {problem}")))?;
         arguments.insert(name.clone(), Argument { value, resolved: None, is_hidden });
     }
     if missing.is_empty() {

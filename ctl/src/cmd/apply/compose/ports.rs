@@ -29,7 +29,11 @@ pub(super) fn map(
     }
     let (mut mapped, mut published) = (BTreeSet::new(), Vec::<Exposed>::new());
     let others: Vec<&Exposed> = others.iter().flat_map(|other| &other.exposed).collect();
+    // Finding a free port searches all others, so this must end as soon as the limit is passed.
     for one in given {
+        if published.len() > PUBLISHED {
+            break;
+        }
         scope.keys(
             "ports.",
             one,

@@ -197,3 +197,16 @@ services:
     let errors = read_for("services: {web: {build: .}}", &no_build).unwrap_err();
     assert_eq!(errors, ["service web: `--no-build` needs an `image`"]);
 }
+
+#[test]
+fn a_port_range_past_the_limit_gets_one_error() {
+    for ports in ["1-65535", "1-65535:1-65535"] {
+        let errors =
+            read_for(&format!("services: {{a: {{image: a, ports: ['{ports}']}}}}"), &Target::new("shop"));
+        let errors = errors.err().unwrap();
+        assert!(
+            matches!(&errors[..], [error] if error.contains("more than 250 published ports")),
+            "{errors:?}"
+        );
+    }
+}
