@@ -1,7 +1,6 @@
 //! What depends on real connections is the same whether the relay or hyper serves a request.
 
 use std::io::{Read as _, Write as _};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use berth_proto::traffic::v1 as wire;
@@ -70,13 +69,12 @@ async fn only_a_repeatable_request_is_retried_when_a_reused_connection_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_crashes_its_target_is_sent_at_most_twice() {
+    static CRASHES: AtomicUsize = AtomicUsize::new(0);
     for (method, headers) in [("GET", PATHS[0]), ("GET", PATHS[1]), ("DELETE", PATHS[0])] {
-        let crashes = Arc::new(AtomicUsize::new(0));
         let servers = [(); 6].map(|()| {
-            let crashes = Arc::clone(&crashes);
-            Server::start(move |request| {
+            Server::start(|request| {
                 let is_fatal = request.contains("/crash");
-                crashes.fetch_add(is_fatal.into(), Ordering::SeqCst);
+                CRASHES.fetch_add(is_fatal.into(), Ordering::SeqCst);
                 ok("fine").filter(|_| !is_fatal)
             })
         });
@@ -89,7 +87,8 @@ async fn a_request_that_crashes_its_target_is_sent_at_most_twice() {
         // Every target gets a pooled connection, as on a busy listener.
         (0..24).for_each(|_| assert_eq!(status(get("/", headers)), "200"));
         assert_eq!(status(get("/crash", headers).replace("GET", method)), "502");
-        assert!((1..=2).contains(&crashes.load(Ordering::SeqCst)), "{method}: {crashes:?}");
+        let crashes = CRASHES.swap(0, Ordering::SeqCst);
+        assert!((1..=2).contains(&crashes), "{method}: {crashes}");
     }
 }
 
