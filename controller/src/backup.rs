@@ -15,7 +15,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::ecs::cluster::ClusterStatus;
 use berth_model::ecs::container_instance::InstanceStatus;
 use berth_model::ecs::service::ServiceStatus;
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, State, View};
 use berth_process::backup::{Header, head};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -86,7 +86,7 @@ pub(crate) async fn take(
 
 /// The header and the state.
 fn encode(
-    state: &State,
+    state: &Installation,
     generation: u64,
     now: Timestamp,
     blobs: &BTreeMap<Digest, u64>,
@@ -256,9 +256,9 @@ mod tests {
 
     #[test]
     fn a_backup_is_read_as_what_it_is_of() {
-        let bytes = encode(&State::default(), 3, Timestamp::from_unix_ms(5), &BTreeMap::new(), false);
+        let bytes = encode(&Installation::default(), 3, Timestamp::from_unix_ms(5), &BTreeMap::new(), false);
         let (header, state) = berth_process::backup::read(&bytes).unwrap();
         assert_eq!((header.generation, header.taken_at_ms), (3, 5));
-        assert_eq!(State::decode_snapshot(state).unwrap(), State::default());
+        assert_eq!(Installation::decode_snapshot(state).unwrap(), Installation::default());
     }
 }

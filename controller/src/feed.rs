@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use berth_model::change::Change;
 use berth_model::core::id::{Region, Revision};
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
 
@@ -85,7 +85,7 @@ enum Published {
 
 /// A feed that begins with an empty state.
 pub(crate) fn channel() -> (Publisher, Feed) {
-    let (views, newest) = watch::channel(Arc::new(State::default()));
+    let (views, newest) = watch::channel(Arc::new(Installation::default()));
     let (changes, _nobody_yet) = broadcast::channel(CHANGE_RING);
     let (recorded, _nobody_yet) = broadcast::channel(RECORDED_VIEWS);
     let feed = Feed { views: newest, changes: changes.downgrade(), recorded: recorded.downgrade() };
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     fn view(revision: Revision) -> View {
-        let mut state = State::default();
+        let mut state = Installation::default();
         state.skip(revision);
         Arc::new(state)
     }

@@ -9,7 +9,7 @@ use berth_model::core::error::ApiError;
 use berth_model::core::id::InstanceId;
 use berth_model::host::{parse_key_id, view};
 use berth_model::iam::access_key::Role;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_process::identity::{AccessKey, ClusterIdentity};
 use berth_proto::host::v1::{ControllerKeys, SharedKeySession};
 use parking_lot::Mutex;
@@ -63,7 +63,7 @@ impl Keyring {
     }
 
     /// What this controller reports to `berth rotate status`.
-    pub(crate) fn describe(&self, view: &State) -> ControllerKeys {
+    pub(crate) fn describe(&self, view: &Installation) -> ControllerKeys {
         let identity = self.identity();
         ControllerKeys {
             generation: identity.history.generation,
@@ -98,7 +98,7 @@ impl HostCredential {
     }
 
     /// The caller's host name: the one that it joined with, or the claimed one unless that belongs to a joined host.
-    pub(crate) fn host_name(&self, claimed: &str, deployment: &State) -> Result<String, Status> {
+    pub(crate) fn host_name(&self, claimed: &str, deployment: &Installation) -> Result<String, Status> {
         let denied = |error: ApiError| Status::permission_denied(error.message);
         if let Some(host) = self.host() {
             return view::active(host, deployment).map(|host| host.name.clone()).map_err(denied);
@@ -114,7 +114,7 @@ impl HostCredential {
     }
 
     /// Fails once the host is revoked or the shared keys are disabled.
-    pub(crate) fn check(&self, deployment: &State) -> Result<(), ApiError> {
+    pub(crate) fn check(&self, deployment: &Installation) -> Result<(), ApiError> {
         match self.host() {
             Some(host) => view::active(host, deployment).map(drop),
             None if deployment.hosts().shared_keys_disabled => Err(view::denied(
@@ -125,7 +125,11 @@ impl HostCredential {
     }
 
     /// As [`Self::check`], and fails if the instance belongs to another credential.
-    pub(crate) fn check_instance(&self, instance: InstanceId, deployment: &State) -> Result<(), ApiError> {
+    pub(crate) fn check_instance(
+        &self,
+        instance: InstanceId,
+        deployment: &Installation,
+    ) -> Result<(), ApiError> {
         self.check(deployment)?;
         view::check_owner(self.host(), instance, deployment)
     }

@@ -15,7 +15,7 @@ use berth_model::core::error::ApiError;
 use berth_model::core::id::{Generation, InstanceId, Region};
 use berth_model::ec2::network::Addressing;
 use berth_model::ecs::validate::container_instance::{from_hello, place};
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_model::task_network::view::Fleet;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
@@ -195,7 +195,7 @@ impl Sessions {
     }
 
     /// The newest state of a region.
-    fn view(&self, region: Option<&Region>) -> View {
+    fn view(&self, region: Option<&Region>) -> RegionView {
         self.consensus.view().in_region(region)
     }
 
@@ -206,7 +206,7 @@ impl Sessions {
         region: Option<&Region>,
         instance: InstanceId,
         generation: Generation,
-    ) -> Result<View, ReadError> {
+    ) -> Result<RegionView, ReadError> {
         let view = self.view(region);
         if manifest::generation(&view, instance) >= generation {
             return Ok(view);
@@ -218,7 +218,7 @@ impl Sessions {
     async fn register(&self, region: Option<&Region>, hello: &pb::Hello) -> Result<InstanceId, Status> {
         let mut races = 0;
         loop {
-            let whole = self.view(None);
+            let whole = self.consensus.view();
             let view = whole.in_region(region);
             let now = self.proposer.now();
             let refuse = |error: ApiError| Status::failed_precondition(error.message);
@@ -359,7 +359,7 @@ async fn first_message(inbound: &mut Streaming<pb::AgentMessage>) -> Result<pb::
 }
 
 /// Whether a registration would change nothing.
-fn is_known(view: &View, command: &Command) -> bool {
+fn is_known(view: &RegionView, command: &Command) -> bool {
     let Command::RegisterInstance(offer) = command else { return false };
     view.instance(offer.id).is_some_and(|known| {
         known.has_agent()

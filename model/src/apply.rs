@@ -8,7 +8,10 @@ use crate::command::{Outcome, Rejection, Reply};
 use crate::core::id::{ClusterName, Region, Revision, ServiceKey};
 use crate::core::limits::HISTORY_ENTRIES;
 use crate::core::time::Timestamp;
-use crate::state::{Ended, HistoryEntry, State};
+use crate::state::{Ended, HistoryEntry, Installation, State};
+
+/// From this feature level on, commands in every region see [`Shared`].
+pub(crate) const SHARED_LEVEL: u32 = 18;
 
 /// What became of a command, and what it touched.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,25 +24,67 @@ pub struct Applied {
     pub region: Option<Region>,
 }
 
+/// What a command in a region may know of the installation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Shared {
+    /// The feature level.
+    pub(crate) level: u32,
+    /// When the newest command before this one was issued.
+    pub(crate) newest: Timestamp,
+}
+
 /// The state under change, and what one command may know.
-pub(crate) struct Context<'a> {
-    pub(crate) state: &'a mut State,
+///
+/// `S` is [`Installation`] for a command that changes what all regions share.
+pub(crate) struct Context<'a, S = State> {
+    pub(crate) state: &'a mut S,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
+    pub(crate) shared: Shared,
     pub(crate) changes: Vec<Change>,
     /// Whether the history has new lines.
     pub(crate) noted: bool,
 }
 
+// === impl Shared ===
+
+impl Shared {
+    /// What the commands of `region` see, `None` being the home region.
+    pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
+        // Earlier versions saw zeros in other regions. Their entries must have the same effect in every replay.
+        if region.is_some() && installation.level < SHARED_LEVEL {
+            return Self::default();
+        }
+        Self { level: installation.level, newest: installation.newest }
+    }
+}
+
 // === impl Context ===
 
-impl Context<'_> {
+impl<'a, S> Context<'a, S> {
+    pub(crate) fn new(state: &'a mut S, revision: Revision, now: Timestamp, shared: Shared) -> Self {
+        Self { state, revision, now, shared, changes: Vec::new(), noted: false }
+    }
+
     pub(crate) fn changed(&mut self, change: Change) {
         if !self.changes.contains(&change) {
             self.changes.push(change);
         }
     }
+}
 
+impl Context<'_, Installation> {
+    /// Does a part of the command in the home region.
+    pub(crate) fn in_home<T>(&mut self, work: impl FnOnce(&mut Context<'_>) -> T) -> T {
+        let mut home = Context::<State>::new(self.state, self.revision, self.now, self.shared);
+        (home.changes, home.noted) = (std::mem::take(&mut self.changes), self.noted);
+        let result = work(&mut home);
+        (self.changes, self.noted) = (home.changes, home.noted);
+        result
+    }
+}
+
+impl Context<'_> {
     pub(crate) fn ended(&mut self, what: Ended) {
         self.state.ended_at.insert(what, self.now);
     }
@@ -72,6 +117,11 @@ impl Context<'_> {
 
 pub(crate) fn gone(kind: &'static str, id: impl ToString) -> Rejection {
     Rejection::Gone { kind: kind.into(), id: id.to_string() }
+}
+
+/// The rejection of a command of the installation that was addressed to a region.
+pub(crate) fn not_regional() -> Rejection {
+    Rejection::Malformed("this command changes the installation, not a region".into())
 }
 
 pub(crate) const APPLIED: Reply = Ok(Outcome::Applied);

@@ -1,6 +1,6 @@
 //! Routes each command to the service that applies it.
 
-use crate::apply::{APPLIED, Applied, Context, UNCHANGED};
+use crate::apply::{APPLIED, Applied, Context, Shared, UNCHANGED, not_regional};
 use crate::change::Change;
 use crate::command::{Command, Envelope, Rejection, Reply};
 use crate::core::id::Revision;
@@ -9,8 +9,9 @@ use crate::ecs::apply::{
     capacity_provider, cluster, container_instance, forget, gateway, queue, report, rollout, service, tag,
     task, task_definition, task_set,
 };
+use crate::events::apply::ecs::Before;
 use crate::iam::apply::access_key;
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::{
     acm, application_autoscaling, cloudwatch, codedeploy, ec2, elbv2, iam, logs, secretsmanager,
     servicediscovery, ssm, volume,
@@ -18,9 +19,9 @@ use crate::{
 
 mod region;
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
+impl Installation {
     /// Applies the command of log entry `revision`.
     pub fn apply(&mut self, revision: Revision, envelope: &Envelope) -> Applied {
         self.revision = revision;
@@ -31,20 +32,12 @@ impl State {
         applied
     }
 
-    /// Applies a command to the tables of this region.
-    pub(crate) fn apply_here(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
-        self.revision = revision;
-        let mut context = Context { state: self, revision, now, changes: Vec::new(), noted: false };
-        let before = crate::events::apply::ecs::Before::of(context.state);
+    /// Applies a command that names no region.
+    fn apply_at_home(&mut self, revision: Revision, now: Timestamp, command: &Command) -> Applied {
+        let (shared, before) = (Shared::of(self, None), Before::of(self));
+        let mut context = Context::new(self, revision, now, shared);
         let reply = context.dispatch(command);
-        if let Some(before) = before.filter(|_| reply.is_ok()) {
-            before.emit(&mut context);
-        }
-        if context.noted {
-            context.changes.push(Change::History);
-        }
-        let changes = if reply.is_ok() { context.changes } else { Vec::new() };
-        Applied { reply, changes, region: self.region.clone() }
+        context.in_home(|home| home.finish(reply, before))
     }
 
     /// Notes a log entry without a command (a membership change, a leader's first entry).
@@ -53,13 +46,42 @@ impl State {
     }
 }
 
+// === impl State ===
+
+impl State {
+    /// Applies a command to the tables of this region.
+    pub(crate) fn apply_here(
+        &mut self,
+        revision: Revision,
+        now: Timestamp,
+        shared: Shared,
+        command: &Command,
+    ) -> Applied {
+        self.revision = revision;
+        let before = Before::of(self);
+        let mut context = Context::new(self, revision, now, shared);
+        let reply = context.dispatch(command);
+        context.finish(reply, before)
+    }
+}
+
 // === impl Context ===
 
 impl Context<'_> {
+    /// Emits the events of a command that was applied, and collects its changes.
+    fn finish(&mut self, reply: Reply, before: Option<Before>) -> Applied {
+        if let Some(before) = before.filter(|_| reply.is_ok()) {
+            before.emit(self);
+        }
+        if self.noted {
+            self.changes.push(Change::History);
+        }
+        let changes = if reply.is_ok() { std::mem::take(&mut self.changes) } else { Vec::new() };
+        Applied { reply, changes, region: self.state.region.clone() }
+    }
+
     fn dispatch(&mut self, command: &Command) -> Reply {
         match command {
-            Command::Bootstrap(bootstrap) => cluster::bootstrap(self, bootstrap),
-            Command::PutAccessKey(key) => access_key::put(self, key),
             Command::CreateCluster(cluster) => cluster::create(self, cluster),
             Command::UpdateCluster(cluster) => cluster::update(self, cluster),
             Command::DeleteCluster(name) => cluster::delete(self, name),
@@ -93,8 +115,6 @@ impl Context<'_> {
             Command::PutCapacityProvider(provider) => capacity_provider::put(self, provider),
             Command::DeleteCapacityProvider(name) => capacity_provider::delete(self, name),
             Command::ProtectTasks(protection) => task::protect(self, protection),
-            Command::DeleteAccessKey(id) => access_key::delete(self, id),
-            Command::NoteKeyUse(uses) => access_key::note_use(self, uses),
             Command::InRegion(_) => Err(Rejection::Malformed("a region has no regions".into())),
             Command::QueueTasks(queue) => queue::queue(self, queue),
             Command::PlaceTasks(place) => queue::place(self, place),
@@ -107,26 +127,18 @@ impl Context<'_> {
             Command::NoteTask(note) => task::note(self, note),
             Command::EndAgent(id) => container_instance::end_agent(self, *id),
             Command::SetInstanceHealth(id, checks) => container_instance::set_health(self, *id, *checks),
-            Command::Iam(command) => iam::apply::entity::apply(self, command),
             Command::SetSecretPolicy(change) => secretsmanager::apply::set_policy(self, change),
-            Command::PutRole(role) => iam::apply::put_role(self, role),
-            Command::DeleteRole(name) => iam::apply::delete_role(self, name),
-            Command::PutIdentityProvider(provider) => iam::apply::put_provider(self, provider),
-            Command::DeleteIdentityProvider(place) => iam::apply::delete_provider(self, place),
             Command::Elb(command) => elbv2::apply::apply(self, command),
             Command::Acm(command) => acm::apply::apply(self, command),
             Command::Volume(command) => volume::apply::apply(self, command),
-            Command::Host(command) => crate::host::apply::apply(self, command),
-            Command::Together(commands) => self.together(commands),
+            Command::Together(commands) => self.together(commands, Self::dispatch),
             Command::Gateway(command) => gateway::apply(self, command),
             Command::Discovery(command) => servicediscovery::apply::apply(self, command),
             Command::Autoscaling(command) => application_autoscaling::apply::apply(self, command),
             Command::Ecr(command) => crate::ecr::apply::apply(self, command),
-            Command::S3(command) => crate::s3::apply::apply(self, command),
             Command::Events(command) => crate::events::apply::apply(self, command),
             Command::Schedules(command) => crate::schedules::apply::apply(self, command),
             Command::Sns(command) => crate::sns::apply::apply(self, command),
-            Command::Route53(command) => crate::route53::apply::apply(self, command),
             Command::Asg(command) => crate::autoscaling::apply::apply(self, command),
             Command::Stack(command) => crate::cloudformation::apply::apply(self, command),
             Command::LaunchTemplate(command) => ec2::apply::launch_template::apply(self, command),
@@ -135,26 +147,66 @@ impl Context<'_> {
             Command::CodeDeploy(command) => codedeploy::apply::apply(self, command),
             Command::Cloudwatch(command) => cloudwatch::apply::apply(self, command),
             Command::NoteStandings(notes) => elbv2::apply::note(self, notes),
-            Command::Access(command) => crate::access::apply::apply(self, command),
-            Command::RaiseLevel(level) => self.raise_level(*level),
             Command::PutSecurityGroup(group) => ec2::apply::put(self, group),
             Command::DeleteSecurityGroup(id) => ec2::apply::delete(self, id),
             Command::PutLogGroup(group) => logs::apply::put(self, group),
             Command::SetLogPolicy(change) => logs::apply::set_policy(self, change),
             Command::DeleteLogGroup { name, id } => logs::apply::delete(self, name, *id),
+            Command::Host(command) => crate::host::apply::apply_in_region(self, command),
+            Command::Bootstrap(_)
+            | Command::PutAccessKey(_)
+            | Command::DeleteAccessKey(_)
+            | Command::NoteKeyUse(_)
+            | Command::Iam(_)
+            | Command::PutRole(_)
+            | Command::DeleteRole(_)
+            | Command::PutIdentityProvider(_)
+            | Command::DeleteIdentityProvider(_)
+            | Command::S3(_)
+            | Command::Route53(_)
+            | Command::Access(_)
+            | Command::RaiseLevel(_) => Err(not_regional()),
         }
     }
+}
 
+impl<S: Clone> Context<'_, S> {
     /// What was changed before one of them is rejected is as it was.
-    fn together(&mut self, commands: &[Command]) -> Reply {
+    fn together(&mut self, commands: &[Command], dispatch: fn(&mut Self, &Command) -> Reply) -> Reply {
         let before = self.state.clone();
         for command in commands {
-            if let Err(rejection) = self.dispatch(command) {
+            if let Err(rejection) = dispatch(self, command) {
                 *self.state = before;
                 return Err(rejection);
             }
         }
         APPLIED
+    }
+}
+
+impl Context<'_, Installation> {
+    /// Applies a command of the installation, or passes it on to the home region.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a region's dispatch names every command")]
+    fn dispatch(&mut self, command: &Command) -> Reply {
+        match command {
+            Command::Bootstrap(bootstrap) => cluster::bootstrap(self, bootstrap),
+            Command::PutAccessKey(key) => access_key::put(self, key),
+            Command::DeleteAccessKey(id) => access_key::delete(self, id),
+            Command::NoteKeyUse(uses) => access_key::note_use(self, uses),
+            Command::Iam(command) => iam::apply::entity::apply(self, command),
+            Command::PutRole(role) => iam::apply::put_role(self, role),
+            Command::DeleteRole(name) => iam::apply::delete_role(self, name),
+            Command::PutIdentityProvider(provider) => iam::apply::put_provider(self, provider),
+            Command::DeleteIdentityProvider(place) => iam::apply::delete_provider(self, place),
+            Command::Host(command) => crate::host::apply::apply(self, command),
+            Command::S3(command) => crate::s3::apply::apply(self, command),
+            Command::Route53(command) => crate::route53::apply::apply(self, command),
+            Command::Access(command) => crate::access::apply::apply(self, command),
+            Command::RaiseLevel(level) => self.raise_level(*level),
+            Command::Acm(acm::Command::CreateCa(ca)) => acm::apply::create_ca(self, ca),
+            Command::Together(commands) => self.together(commands, Self::dispatch),
+            _ => self.in_home(|home| home.dispatch(command)),
+        }
     }
 
     fn raise_level(&mut self, level: u32) -> Reply {

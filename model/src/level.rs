@@ -13,15 +13,15 @@ use crate::command::Command;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
-use crate::state::State;
+use crate::state::Installation;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
 pub const KNOWN: u32 = 18;
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
-    /// What every controller understands. The deployment's own region knows it, the others do not.
+impl Installation {
+    /// The feature level: what every controller understands.
     pub fn level(&self) -> u32 {
         self.level
     }

@@ -1,4 +1,4 @@
-//! The state of everything, and the indexes that make looking things up cheap.
+//! The state of a region, and the indexes that make looking things up cheap.
 //!
 //! Tables are persistent maps: cloning the whole state costs a handful of reference counts, which is how every
 //! applied batch can publish a [`View`] and snapshots can be written while the log goes on. Only `apply` changes it.
@@ -23,16 +23,16 @@ use crate::ecs::gateway;
 use crate::ecs::service::{Service, ServiceStatus};
 use crate::ecs::task::Task;
 use crate::ecs::task_definition::TaskDefinition;
-use crate::iam::access_key::AccessKey;
-use crate::iam::{IdentityProvider, Role};
 use crate::logs::LogGroup;
 use crate::secretsmanager::Secret;
 use crate::ssm::parameter::Parameter;
 use crate::volume::Volume;
 use crate::{application_autoscaling, cloudwatch, codedeploy, elbv2, servicediscovery};
 
+mod digest;
 mod history;
 mod index;
+mod installation;
 mod intern;
 pub mod invariant;
 mod listing;
@@ -44,27 +44,25 @@ mod tasks;
 pub use history::{Ended, HistoryEntry};
 pub(crate) use index::Index;
 use index::remove_from;
+pub use installation::Installation;
 pub use listing::TaskSet;
 
-/// The state as it was after some revision; it never changes.
-pub type View = Arc<State>;
+/// The whole installation at one revision. It never changes.
+pub type View = Arc<Installation>;
 
-/// The state of everything: of the deployment's own region, and within it that of every other one ([`region`]).
+/// One region at one revision. It never changes.
+pub type RegionView = Arc<State>;
+
+/// The state of one region. What all regions share is in [`Installation`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct State {
     /// Index of the last log entry in it.
     pub(crate) revision: Revision,
-    /// Hexadecimal; empty before the bootstrap.
-    pub(crate) cluster_id: String,
-    /// What every controller understands.
-    #[serde(default)]
-    pub(crate) level: u32,
     /// When the cluster was last restored from a backup or recovered from one controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restored_at: Option<crate::core::time::Timestamp>,
     /// What stands in ARNs.
     pub(crate) scope: Scope,
-    pub(crate) keys: OrdMap<String, AccessKey>,
     pub(crate) clusters: OrdMap<ClusterName, Cluster>,
     pub(crate) families: OrdMap<Family, u32>,
     pub(crate) task_definitions: OrdMap<TaskDefinitionKey, Arc<TaskDefinition>>,
@@ -94,18 +92,6 @@ pub struct State {
     /// Resource policies of CloudWatch Logs.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) log_policies: crate::logs::Policies,
-    /// By name. The deployment's, as are those who vouch for them.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) roles: OrdMap<String, Arc<Role>>,
-    /// By URL without the scheme.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) identity_providers: OrdMap<String, Arc<IdentityProvider>>,
-    /// Users, groups, managed policies and instance profiles.
-    #[serde(default, skip_serializing_if = "crate::iam::Tables::is_empty")]
-    pub(crate) iam: crate::iam::Tables,
-    /// Strict mode, and the roles in audit mode. The deployment's.
-    #[serde(default, skip_serializing_if = "crate::access::Tables::is_empty")]
-    pub(crate) access: crate::access::Tables,
     /// Load balancers.
     #[serde(default, skip_serializing_if = "elbv2::Tables::is_empty")]
     pub(crate) elb: elbv2::Tables,
@@ -130,21 +116,9 @@ pub struct State {
     /// By cluster and name.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
     pub(crate) volumes: OrdMap<(ClusterName, String), Arc<Volume>>,
-    /// Hosts and join tokens.
-    #[serde(default, skip_serializing_if = "crate::host::Tables::is_empty")]
-    pub(crate) hosts: crate::host::Tables,
     /// Repositories and images.
     #[serde(default, skip_serializing_if = "crate::ecr::Tables::is_empty")]
     pub(crate) ecr: crate::ecr::Tables,
-    /// Buckets and objects. The deployment's.
-    #[serde(default, skip_serializing_if = "crate::s3::Tables::is_empty")]
-    pub(crate) s3: crate::s3::Tables,
-    /// Hosted zones. The deployment's.
-    #[serde(default, skip_serializing_if = "crate::route53::Tables::is_empty")]
-    pub(crate) route53: crate::route53::Tables,
-    /// The private CA of certificates. The deployment's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) private_ca: Option<crate::acm::PrivateCa>,
     /// Auto Scaling groups and their machines.
     #[serde(default, skip_serializing_if = "crate::autoscaling::Tables::is_empty")]
     pub(crate) asg: crate::autoscaling::Tables,
@@ -172,15 +146,9 @@ pub struct State {
     /// When INACTIVE things became so, for the reaper.
     pub(crate) ended_at: OrdMap<Ended, Timestamp>,
     pub(crate) history: Vector<HistoryEntry>,
-    /// When the newest command was issued that changed anything.
-    #[serde(default)]
-    pub(crate) newest: Timestamp,
     /// Which region this is, unless it is the deployment's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<Region>,
-    /// The other regions. Only the deployment's own has any.
-    #[serde(default, skip_serializing_if = "OrdMap::is_empty")]
-    pub(crate) regions: OrdMap<Region, Arc<State>>,
     /// Rebuilt from the tables after a snapshot is read.
     #[serde(skip)]
     pub(crate) index: Index,
@@ -194,29 +162,9 @@ impl State {
         self.revision
     }
 
-    /// When the newest command was issued that changed anything, by the clock of whoever issued it.
-    pub fn newest(&self) -> Timestamp {
-        self.newest
-    }
-
-    /// The deployment's id; empty before the bootstrap.
-    pub fn cluster_id(&self) -> &str {
-        &self.cluster_id
-    }
-
     /// What stands in ARNs.
     pub fn scope(&self) -> &Scope {
         &self.scope
-    }
-
-    /// An access key by its id.
-    pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
-        self.keys.get(id)
-    }
-
-    /// Every access key, by id.
-    pub fn access_keys(&self) -> impl Iterator<Item = &AccessKey> {
-        self.keys.values()
     }
 
     /// Auto Scaling groups and their machines.
@@ -426,11 +374,5 @@ impl State {
         for instance in self.instances.values() {
             self.index.instances_by_cluster.entry(instance.cluster.clone()).or_default().insert(instance.id);
         }
-        let rebuilt = self.regions.iter().map(|(name, state)| {
-            let mut state = Self::clone(state);
-            state.rebuild_index();
-            (name.clone(), Arc::new(state))
-        });
-        self.regions = rebuilt.collect();
     }
 }

@@ -17,6 +17,7 @@ use crate::core::id::Ids;
 use crate::core::page;
 use crate::core::time::Timestamp;
 use crate::elbv2::address::Pool;
+use crate::state::View;
 
 pub(crate) mod draft;
 
@@ -37,6 +38,8 @@ pub struct Admission {
     pub domain: String,
     /// Whether somebody issues certificates.
     pub has_issuer: bool,
+    /// What all regions share, at the revision of the view.
+    pub installation: View,
 }
 
 /// A request that changes something was admitted: what its answer is about, and the command to propose.

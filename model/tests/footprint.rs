@@ -8,7 +8,7 @@ use berth_model::command::{Command, Envelope};
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::command::TaskReport;
 use berth_model::ecs::task::{ContainerObservation, ContainerStatus, Health, Observed, TaskStatus};
-use berth_model::state::State;
+use berth_model::state::Installation;
 
 #[path = "sim/fixture.rs"]
 mod fixture;
@@ -28,7 +28,7 @@ fn resident_bytes() -> usize {
 }
 
 /// Applies a command as it comes from the log: nothing in it is shared with anything.
-fn apply(state: &mut State, command: Command) {
+fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: fixture::START, traceparent: None };
     let bytes = envelope.encode();
     drop(envelope);
@@ -63,7 +63,7 @@ fn observed(number: usize) -> Observed {
 
 #[test]
 fn a_running_task_costs_little_memory() {
-    let mut state = State::default();
+    let mut state = Installation::default();
     apply(&mut state, Command::CreateCluster(fixture::cluster()));
     for number in 0..INSTANCES {
         let id = u128::try_from(number).expect("small") + 1;
@@ -104,6 +104,6 @@ fn a_running_task_costs_little_memory() {
     assert!(each <= BYTES_A_TASK, "a task costs {each} bytes, {BYTES_A_TASK} are allowed");
     let bytes = state.encode_snapshot();
     drop(state);
-    let read = State::decode_snapshot(&bytes).expect("it was written by this build");
+    let read = Installation::decode_snapshot(&bytes).expect("it was written by this build");
     assert_eq!(read.task_count(), tasks);
 }

@@ -7,7 +7,7 @@ use berth_model::core::error::ApiError;
 use berth_model::core::id::{Ids, Region, Revision};
 use berth_model::core::time::Timestamp;
 use berth_model::elbv2::address::Pool;
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State, View};
 use berth_model::validate::{Accepted, Admission, Decided};
 use berth_process::telemetry;
 use tokio::sync::Semaphore;
@@ -21,6 +21,7 @@ use super::authorization::Linearized;
 use super::error::{Error, Unauthenticated};
 use super::exclusive::Exclusive;
 use super::load::Load;
+use super::scope::Scope;
 use super::transport::Transport;
 use super::{Basis, Condition, Parts, ProposeError};
 use crate::limits::{CATCH_UP, METRIC_READS, RACES_PER_CALL, RACES_PER_REGISTRATION};
@@ -65,15 +66,15 @@ struct Caller {
 pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
 /// A change that was made.
-pub(crate) struct Done<T> {
+pub(crate) struct Done<T, S = State> {
     /// What the answer is about.
     pub(crate) subject: T,
     /// What became of the command.
     pub(crate) outcome: Outcome,
     /// The state by which it was decided.
-    pub(crate) before: View,
+    pub(crate) before: Arc<S>,
     /// A state with the change in it.
-    pub(crate) view: View,
+    pub(crate) view: Arc<S>,
 }
 
 /// As [`Done`], without what the answer is about.
@@ -87,7 +88,7 @@ struct Made {
 const DECIDED: &str = "it was decided";
 
 /// What a change comes to, by a state.
-type Decide<'a> = dyn FnMut(&State, &mut Admission) -> Result<Option<Command>, ApiError> + Send + 'a;
+type Decide<'a> = dyn FnMut(&View, &mut Admission) -> Result<Option<Command>, ApiError> + Send + 'a;
 
 // === impl Handlers ===
 
@@ -123,58 +124,59 @@ impl Handlers {
     pub(crate) async fn read<Q: InCluster, A>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &View) -> Result<A, ApiError>,
+        answer: impl FnOnce(&Q, &Arc<Q::Scope>) -> Result<A, ApiError>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
         let view = self.0.view_for(&caller).await?;
-        Ok(Response::new(answer(&request, &view).map_err(Error::from)?))
+        Ok(Response::new(answer(&request, &caller.select(&view)).map_err(Error::from)?))
     }
 
     /// As [`Self::read`], for a request whose answer depends on who asks.
     pub(crate) async fn read_as<Q: InCluster, A>(
         &self,
         request: Request<Q>,
-        answer: impl FnOnce(&Q, &View, &Admission) -> Result<A, ApiError>,
+        answer: impl FnOnce(&Q, &Arc<Q::Scope>, &Admission) -> Result<A, ApiError>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
         let view = self.0.view_for(&caller).await?;
-        let admission = self.0.admission(&caller.principal, &view, self.0.parts.entropy.u128());
-        Ok(Response::new(answer(&request, &view, &admission).map_err(Error::from)?))
+        let admission = self.0.admission(&caller, &view, self.0.parts.entropy.u128());
+        Ok(Response::new(answer(&request, &caller.select(&view), &admission).map_err(Error::from)?))
     }
 
     /// Answers a request that changes something. `answer` gets `None` for what was gone again before it could be shown.
     pub(crate) async fn change<Q: InCluster, T: Send, A>(
         &self,
         request: Request<Q>,
-        validate: impl Fn(&Q, &State, &mut Admission) -> Accepted<T> + Sync,
-        answer: impl FnOnce(T, &View) -> Result<A, Error>,
+        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> Accepted<T> + Sync,
+        answer: impl FnOnce(T, &Arc<Q::Scope>) -> Result<A, Error>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
         let mut subject = None;
-        let mut decide = |view: &State, admission: &mut Admission| {
-            let (decided, command) = validate(&request, view, admission)?;
+        let mut decide = |view: &View, admission: &mut Admission| {
+            let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
             subject = Some(decided);
             Ok(Some(command))
         };
         let made = self.0.carry_out(&caller, &mut decide).await?;
-        Ok(Response::new(answer(subject.expect(DECIDED), &made.view)?))
+        Ok(Response::new(answer(subject.expect(DECIDED), &caller.select(&made.view))?))
     }
 
     /// As [`Self::change`], for a request that may come to nothing to change.
     pub(crate) async fn decide<Q: InCluster, T: Send, A>(
         &self,
         request: Request<Q>,
-        validate: impl Fn(&Q, &State, &mut Admission) -> Decided<T> + Sync,
-        answer: impl FnOnce(Done<T>) -> Result<A, Error>,
+        validate: impl Fn(&Q, &Q::Scope, &mut Admission) -> Decided<T> + Sync,
+        answer: impl FnOnce(Done<T, Q::Scope>) -> Result<A, Error>,
     ) -> Answer<A> {
         let (caller, request) = open(request)?;
         let mut subject = None;
-        let mut decide = |view: &State, admission: &mut Admission| {
-            let (decided, command) = validate(&request, view, admission)?;
+        let mut decide = |view: &View, admission: &mut Admission| {
+            let (decided, command) = validate(&request, &caller.select::<Q::Scope>(view), admission)?;
             subject = Some(decided);
             Ok(command)
         };
         let Made { outcome, before, view } = self.0.carry_out(&caller, &mut decide).await?;
+        let (before, view) = (caller.select(&before), caller.select(&view));
         Ok(Response::new(answer(Done { subject: subject.expect(DECIDED), outcome, before, view })?))
     }
 }
@@ -182,7 +184,7 @@ impl Handlers {
 /// The caller of a request, and the request itself.
 fn open<Q: InCluster>(request: Request<Q>) -> Result<(Caller, Q), Error> {
     let (_metadata, extensions, request) = request.into_parts();
-    let caller = Caller::of(&extensions, Q::IS_OF_REGION, request.cluster())?;
+    let caller = Caller::of(&extensions, Q::Scope::IS_REGION, request.cluster())?;
     Ok((caller, request))
 }
 
@@ -203,21 +205,31 @@ impl Caller {
         let region = Chosen::of(extensions).filter(|_| is_of_region).cloned();
         Ok(Self { principal, region, is_linearized: extensions.get::<Linearized>().is_some() })
     }
+
+    /// The part of the state that the request is about.
+    fn select<S: Scope>(&self, whole: &View) -> Arc<S> {
+        S::select(whole, self.region.as_ref())
+    }
 }
 
 // === impl Shared ===
 
 impl Shared {
     /// The state of a region that has everything in it that was acknowledged before this was called.
-    pub(crate) async fn linearized_view(&self, region: Option<&Region>) -> Result<View, Error> {
-        Ok(self.parts.consensus.linearized_view().await?.in_region(region))
+    pub(crate) async fn linearized_view(&self, region: Option<&Region>) -> Result<RegionView, Error> {
+        Ok(self.installation().await?.in_region(region))
+    }
+
+    /// The same for the whole installation.
+    pub(crate) async fn installation(&self) -> Result<View, Error> {
+        Ok(self.parts.consensus.linearized_view().await?)
     }
 
     /// The same for a caller, whose key may have been authenticated by an older state.
     async fn view_for(&self, caller: &Caller) -> Result<View, Error> {
         let view = self.parts.consensus.linearized_view().await?;
         caller.principal.check_not_revoked(&view)?;
-        Ok(view.in_region(caller.region.as_ref()))
+        Ok(view)
     }
 
     /// The cheapest state to validate a write on, and the condition under which it is current, unless that is certain.
@@ -251,11 +263,11 @@ impl Shared {
         loop {
             let (view, condition) = match basis.take() {
                 Some((view, condition)) if caller.principal.check_not_revoked(&view).is_ok() => {
-                    (view.in_region(region), condition)
+                    (view, condition)
                 }
                 _ => (self.view_for(caller).await?, None),
             };
-            let mut admission = self.admission(&caller.principal, &view, seed);
+            let mut admission = self.admission(caller, &view, seed);
             let command = match (decide(&view, &mut admission), condition) {
                 (Ok(Some(command)), _) => command,
                 // There is nothing by which the log could tell.
@@ -268,7 +280,7 @@ impl Shared {
             };
             let tasks = tasks_of(&command);
             let is_contended = is_contended(&command);
-            let command = view.addressed(command);
+            let command = view.in_region(region).addressed(command);
             let recording = self.parts.consensus.record();
             let proposed = match condition {
                 Some(condition) => self.parts.consensus.propose_if(condition, command).await,
@@ -288,7 +300,7 @@ impl Shared {
                 Ok((revision, outcome)) => {
                     // The response shows what the request did, not what planners have made of it since.
                     let newest = self.caught_up(revision).await?;
-                    let after = recording.first_with(revision).unwrap_or(newest).in_region(region);
+                    let after = recording.first_with(revision).unwrap_or(newest);
                     return Ok(Made { outcome, before: view, view: after });
                 }
                 Err(ProposeError::Rejected(rejection)) if lost < races(&rejection, is_contended) => {
@@ -300,17 +312,19 @@ impl Shared {
         }
     }
 
-    fn admission(&self, principal: &Principal, view: &State, seed: u128) -> Admission {
+    fn admission(&self, caller: &Caller, whole: &View, seed: u128) -> Admission {
+        let view = whole.in_region(caller.region.as_ref());
         Admission {
             // What is in the state is not younger than what comes after it.
             now: self.now().max(self.parts.consensus.view().newest()),
             ids: Ids::from_seed(seed),
-            principal: principal.arn(view.scope()),
+            principal: caller.principal.arn(view.scope()),
             traceparent: telemetry::traceparent(),
             domain: self.parts.traffic_domain.clone(),
             has_issuer: self.parts.issues_certificates,
             // Those of other regions would not see who has them.
             pool: view.region().map_or_else(|| self.parts.pool.clone(), |_| Pool::default()),
+            installation: Arc::clone(whole),
         }
     }
 

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_process::entropy::Entropy;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;
@@ -52,7 +52,7 @@ pub(super) struct Stores {
     pub(super) id: ControllerId,
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotStore,
-    pub(super) newest: Option<(SnapshotMeta, State)>,
+    pub(super) newest: Option<(SnapshotMeta, Installation)>,
 }
 
 /// What this controller is by its own data.

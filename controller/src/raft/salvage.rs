@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use berth_model::core::time::Timestamp;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_process::backup;
 use berth_process::telemetry::chain;
 use berth_proto::peer::v1::GreetRequest;
@@ -192,7 +192,7 @@ async fn check_that_nobody_leads(before: &Standing, setup: &Setup, peers: &Peers
 }
 
 /// The newest snapshot here, and every entry after it that can be read.
-async fn what_is_left(dir: &Path, setup: &Setup) -> Result<State, StartError> {
+async fn what_is_left(dir: &Path, setup: &Setup) -> Result<Installation, StartError> {
     let (snapshots, newest) = SnapshotStore::open(dir)?;
     let snapshot = newest.as_ref().and_then(|(meta, _state)| meta.last_log_id).map(|last| last.index);
     let (publisher, _feed) = crate::feed::channel();
@@ -218,12 +218,12 @@ async fn what_is_left(dir: &Path, setup: &Setup) -> Result<State, StartError> {
 }
 
 /// The state in a backup, and the generation of its cluster.
-fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(State, u64), StartError> {
+fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(Installation, u64), StartError> {
     let unreadable = |source| SalvageError::Unreadable { path: file.to_owned(), source };
     let input = io::BufReader::new(fs::File::open(file).map_err(unreadable)?);
     let (header, state, _blobs) =
         backup::open(input).map_err(|source| SalvageError::Backup { path: file.to_owned(), source })?;
-    let state = State::decode_snapshot(&state).map_err(super::SnapshotError::from)?;
+    let state = Installation::decode_snapshot(&state).map_err(super::SnapshotError::from)?;
     check(dir, &state, cluster_id)?;
     warn!(
         backup = %file.display(), taken_at_ms = header.taken_at_ms, revision = header.revision,
@@ -233,7 +233,7 @@ fn read(file: &Path, cluster_id: &str, dir: &Path) -> Result<(State, u64), Start
     Ok((state, header.generation))
 }
 
-fn check(dir: &Path, state: &State, expected: &str) -> Result<(), StartError> {
+fn check(dir: &Path, state: &Installation, expected: &str) -> Result<(), StartError> {
     if expected.is_empty() || state.cluster_id() == expected {
         return Ok(());
     }
@@ -244,7 +244,7 @@ fn check(dir: &Path, state: &State, expected: &str) -> Result<(), StartError> {
 /// Makes the new directory beside the old one.
 async fn make(
     dir: &Path,
-    mut state: State,
+    mut state: Installation,
     generation: u64,
     (setup, flag): (&Setup, &str),
 ) -> Result<(), StartError> {
@@ -289,7 +289,7 @@ async fn make(
 }
 
 /// A revision that no agent has seen. It follows the clock, because a backup knows nothing of earlier restores from it.
-fn next_revision(state: &State, now: Timestamp) -> u64 {
+fn next_revision(state: &Installation, now: Timestamp) -> u64 {
     let by_clock = u64::try_from(now.unix_ms()).unwrap_or(0).saturating_mul(REVISIONS_PER_MS);
     let skipped = state.revision() + REVISIONS_SKIPPED;
     if now > state.newest() && by_clock > state.revision() { by_clock } else { by_clock.max(skipped) }

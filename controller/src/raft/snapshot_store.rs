@@ -15,7 +15,7 @@ use std::io::Cursor;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_model::state::State;
+use berth_model::state::Installation;
 use parking_lot::Mutex;
 
 use super::{Snapshot, SnapshotMeta};
@@ -66,7 +66,9 @@ pub enum SnapshotError {
 
 impl SnapshotStore {
     /// Snapshots as files below `data_dir`, and the state of the newest good one.
-    pub(super) fn open(data_dir: &Path) -> Result<(Self, Option<(SnapshotMeta, State)>), SnapshotError> {
+    pub(super) fn open(
+        data_dir: &Path,
+    ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
         let (directory, newest) = Directory::open(data_dir)?;
         Ok((Self::Files(Arc::new(directory)), newest))
     }
@@ -75,13 +77,17 @@ impl SnapshotStore {
     #[cfg_attr(not(test), expect(dead_code, reason = "for simulated controllers"))]
     pub(super) fn memory(
         kept: Arc<Mutex<Option<InMemory>>>,
-    ) -> Result<(Self, Option<(SnapshotMeta, State)>), SnapshotError> {
+    ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
         let newest = kept.lock().as_ref().map(|(_meta, bytes)| decode(bytes)).transpose()?;
         Ok((Self::Memory(kept), newest))
     }
 
     /// Writes a snapshot of `state`; when this returns it is durable.
-    pub(super) async fn save(&self, meta: SnapshotMeta, state: State) -> Result<Snapshot, SnapshotError> {
+    pub(super) async fn save(
+        &self,
+        meta: SnapshotMeta,
+        state: Installation,
+    ) -> Result<Snapshot, SnapshotError> {
         match self {
             Self::Files(directory) => {
                 let (directory, described) = (Arc::clone(directory), meta.clone());
@@ -110,7 +116,7 @@ impl SnapshotStore {
         &self,
         meta: &SnapshotMeta,
         received: SnapshotIo,
-    ) -> Result<State, SnapshotError> {
+    ) -> Result<Installation, SnapshotError> {
         let (found, state) = match (self, received) {
             (Self::Files(directory), SnapshotIo::File { file, temporary }) => {
                 let (directory, file) = (Arc::clone(directory), file.into_std().await);
@@ -163,9 +169,9 @@ fn snapshot(meta: SnapshotMeta, io: SnapshotIo) -> Snapshot {
     Snapshot { meta, snapshot: Box::new(io) }
 }
 
-fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, State), SnapshotError> {
+fn decode(bytes: &[u8]) -> Result<(SnapshotMeta, Installation), SnapshotError> {
     let (meta, state) = format::decode(bytes)?;
-    Ok((meta, State::decode_snapshot(state)?))
+    Ok((meta, Installation::decode_snapshot(state)?))
 }
 
 async fn blocking<T: Send + 'static>(

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use berth_model::command::Envelope;
 use berth_model::core::messagepack::Malformed;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use crate::feed::{Changes, Publisher};
 /// The state of one controller.
 pub(super) struct StateMachine {
     id: ControllerId,
-    state: State,
+    state: Installation,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: SnapshotStore,
@@ -34,7 +34,7 @@ pub(super) struct StateMachine {
 /// The state as it was when a snapshot was asked for.
 pub(super) struct SnapshotBuilder {
     meta: SnapshotMeta,
-    state: State,
+    state: Installation,
     snapshots: SnapshotStore,
 }
 
@@ -58,7 +58,7 @@ impl StateMachine {
     pub(super) fn new(
         id: ControllerId,
         snapshots: SnapshotStore,
-        newest: Option<(SnapshotMeta, State)>,
+        newest: Option<(SnapshotMeta, Installation)>,
         publisher: Publisher,
     ) -> Self {
         let (meta, state) = newest.unwrap_or_default();
@@ -67,7 +67,7 @@ impl StateMachine {
     }
 
     /// The state as it is.
-    pub(super) fn into_state(self) -> State {
+    pub(super) fn into_state(self) -> Installation {
         self.state
     }
 

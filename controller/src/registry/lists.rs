@@ -6,7 +6,7 @@ use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use berth_model::core::digest::Digest;
 use berth_model::ecr::manifest::OCI_INDEX;
 use berth_model::ecr::view;
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_proto::ecr::v1 as pb;
 use http::header;
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ pub(super) async fn referrers(call: &Call<'_>, name: &str, subject: &Digest) -> 
 }
 
 /// The local state, which a successful call has just brought up to date.
-fn current(call: &Call<'_>) -> View {
+fn current(call: &Call<'_>) -> RegionView {
     call.registry.handlers.shared().parts.consensus.view().in_region(call.region.0.as_ref())
 }
 

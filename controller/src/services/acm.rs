@@ -48,9 +48,7 @@ impl Certificates for Handlers {
     ) -> Answer<pb::RequestCertificateResponse> {
         let shared = self.shared();
         let id = uuid(shared.parts.entropy.u128());
-        let ask = |request: &_, view: &_, admission: &mut _| {
-            validate::request_beside(request, &id, (view, shared.parts.consensus.view().route53()), admission)
-        };
+        let ask = |request: &_, view: &_, admission: &mut _| validate::request(request, &id, view, admission);
         let answer = self.decide(request, ask, |done| {
             Ok(pb::RequestCertificateResponse { certificate_arn: Some(done.subject) })
         });

@@ -103,7 +103,7 @@ impl Admin for Handlers {
 
     async fn save_backup(&self, request: Request<pb::SaveBackupRequest>) -> Answer<Self::SaveBackupStream> {
         let shared = self.shared();
-        let view = shared.linearized_view(None).await.map_err(IntoStatus::into_status)?;
+        let view = shared.installation().await.map_err(IntoStatus::into_status)?;
         let images = request.get_ref().include_images.then(|| shared.parts.blobs.clone());
         let backup = backup::take(view, shared.parts.consensus.generation(), shared.now(), images).await;
         let content = backup.map_err(|error| Status::internal(error.to_string()))?.content;

@@ -61,7 +61,7 @@ async fn parse(text: String) -> Result<Template, ApiError> {
 
 impl Handlers {
     /// Proposes a command that was prepared from a view. It is rejected if its stack has changed since.
-    async fn commit_stack<Q: InCluster, A>(
+    async fn commit_stack<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,
         command: Option<Command>,
@@ -71,7 +71,7 @@ impl Handlers {
         self.change(request, |_, _, _| Ok(((), command.clone().into())), |(), _| Ok(response)).await
     }
 
-    async fn change_stack<Q: InCluster, T: Send, A>(
+    async fn change_stack<Q: InCluster<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,
         decide: impl Fn(&Q, &State, &Session) -> Decided<T> + Sync,

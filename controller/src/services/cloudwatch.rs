@@ -30,7 +30,7 @@ mod remote_write;
 
 impl Handlers {
     /// Answers a request that reads metrics, which may be on a disk.
-    async fn measured<Q: InCluster + Clone + 'static, A: Send + 'static>(
+    async fn measured<Q: InCluster<Scope = State> + Clone + 'static, A: Send + 'static>(
         &self,
         request: Request<Q>,
         answer: impl FnOnce(&Q, &State, &dyn Source, Timestamp) -> Result<A, ApiError> + Send + 'static,

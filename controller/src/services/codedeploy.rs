@@ -289,7 +289,7 @@ impl Handlers {
     async fn read_app_spec(&self, request: &mut pb::CreateDeploymentRequest) -> Result<bool, Error> {
         let Some(revision) = &mut request.revision else { return Ok(false) };
         let Some(location) = &revision.s3_location else { return Ok(false) };
-        let view = self.shared().linearized_view(None).await?;
+        let view = self.shared().installation().await?;
         let object = deployment::app_spec_object(location, &view)?;
         let text =
             Box::pin(self.shared().object_text((location.bucket(), location.key()), object, APP_SPEC_BYTES));

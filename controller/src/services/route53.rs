@@ -3,7 +3,7 @@
 use berth_model::core::error::ApiError;
 use berth_model::route53::Edit;
 use berth_model::route53::validate::{self, read};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_model::validate::Accepted;
 use berth_proto::route53::v1 as pb;
 use berth_proto::route53::v1::hosted_zones_server::HostedZones;
@@ -19,10 +19,10 @@ mod permissions;
 
 impl Handlers {
     /// Makes a change whose response is its `ChangeInfo`.
-    async fn change_zone<Q: InCluster, A>(
+    async fn change_zone<Q: InCluster<Scope = Installation>, A>(
         &self,
         (comment, request): (Option<String>, Request<Q>),
-        validate: fn(&Q, &State) -> Accepted<String>,
+        validate: fn(&Q, &Installation) -> Accepted<String>,
         respond: fn(Option<pb::ChangeInfo>) -> A,
     ) -> Answer<A> {
         let info = read::change(self.shared().now(), comment);
@@ -60,7 +60,7 @@ impl HostedZones for Handlers {
         &self,
         request: Request<pb::DeleteHostedZoneRequest>,
     ) -> Answer<pb::DeleteHostedZoneResponse> {
-        let delete = |request: &pb::DeleteHostedZoneRequest, view: &State| {
+        let delete = |request: &pb::DeleteHostedZoneRequest, view: &Installation| {
             validate::edit(request.id(), Edit::Delete, view)
         };
         self.change_zone((None, request), delete, |change_info| pb::DeleteHostedZoneResponse { change_info })

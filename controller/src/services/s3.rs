@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use berth_model::s3::validate::{list, object, upload};
 use berth_model::s3::{Object, seal_of};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_model::validate::Admission;
 use berth_proto::s3::v1 as pb;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -36,13 +36,13 @@ impl Objects for Handlers {
         let (shared, transfer) = (self.shared(), Transfer::of(&request));
         let put = request.get_mut();
         let incoming = Incoming::of(transfer, put.content.as_mut());
-        let view = shared.linearized_view(None).await?;
+        let view = shared.installation().await?;
         object::check_put(put, incoming.size, &view).map_err(Error::from)?;
         // A slow upload must not hold on to an old state.
         drop(view);
         let key = DataKey::generate(&shared.parts.entropy);
         let stored = shared.store_part(incoming, &put.content.clone().unwrap_or_default(), &key).await?;
-        let commit = |put: &pb::PutObjectRequest, view: &State, admission: &mut Admission| {
+        let commit = |put: &pb::PutObjectRequest, view: &Installation, admission: &mut Admission| {
             let sealed = shared.seal(&seal_of(&put.bucket_name, &put.key), key.text());
             object::put(put, (stored.clone(), sealed), view, admission.now)
         };
@@ -51,7 +51,7 @@ impl Objects for Handlers {
 
     async fn copy_object(&self, request: Request<pb::CopyObjectRequest>) -> Answer<pb::Object> {
         let shared = self.shared();
-        let copy = |copy: &pb::CopyObjectRequest, view: &State, admission: &mut Admission| {
+        let copy = |copy: &pb::CopyObjectRequest, view: &Installation, admission: &mut Admission| {
             let reseal = |source: &pb::CopySource, original: &Object| {
                 let key = shared.unseal(&seal_of(&source.bucket_name, &source.key), &original.sealed_key)?;
                 Ok(shared.seal(&seal_of(&copy.bucket_name, &copy.key), &key))
@@ -63,7 +63,7 @@ impl Objects for Handlers {
 
     async fn get_object(&self, request: Request<pb::GetObjectRequest>) -> Answer<pb::GetObjectResponse> {
         let (shared, get) = (self.shared(), request.get_ref());
-        let view = shared.linearized_view(None).await?;
+        let view = shared.installation().await?;
         let object::Selection { object, head, bytes } = object::select(get, &view).map_err(Error::from)?;
         let source = Source::of(&get.bucket_name, &get.key, object);
         let body = match Transfer::of(&request) {
@@ -81,7 +81,7 @@ impl Objects for Handlers {
     }
 
     async fn delete_object(&self, request: Request<pb::DeleteObjectRequest>) -> Answer<pb::Changed> {
-        let delete = |request: &pb::DeleteObjectRequest, view: &State, _: &mut Admission| {
+        let delete = |request: &pb::DeleteObjectRequest, view: &Installation, _: &mut Admission| {
             let keys = std::slice::from_ref(&request.key);
             object::delete(&request.bucket_name, keys, request.if_match.as_deref(), view)
         };
@@ -89,7 +89,7 @@ impl Objects for Handlers {
     }
 
     async fn delete_objects(&self, request: Request<pb::DeleteObjectsRequest>) -> Answer<pb::Changed> {
-        let delete = |request: &pb::DeleteObjectsRequest, view: &State, _: &mut Admission| {
+        let delete = |request: &pb::DeleteObjectsRequest, view: &Installation, _: &mut Admission| {
             object::delete(&request.bucket_name, &request.keys, None, view)
         };
         self.decide(request, delete, |_| Ok(pb::Changed {})).await
@@ -118,14 +118,14 @@ impl Objects for Handlers {
     }
 
     async fn put_object_tagging(&self, request: Request<pb::PutObjectTaggingRequest>) -> Answer<pb::Changed> {
-        let tag = |request: &pb::PutObjectTaggingRequest, view: &State, _: &mut Admission| {
+        let tag = |request: &pb::PutObjectTaggingRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &request.tags, view)
         };
         self.change(request, tag, |(), _| Ok(pb::Changed {})).await
     }
 
     async fn delete_object_tagging(&self, request: Request<pb::ObjectRequest>) -> Answer<pb::Changed> {
-        let untag = |request: &pb::ObjectRequest, view: &State, _: &mut Admission| {
+        let untag = |request: &pb::ObjectRequest, view: &Installation, _: &mut Admission| {
             object::tag(&request.bucket_name, &request.key, &BTreeMap::new(), view)
         };
         self.change(request, untag, |(), _| Ok(pb::Changed {})).await
@@ -137,10 +137,11 @@ impl Objects for Handlers {
     ) -> Answer<pb::Upload> {
         let shared = self.shared();
         let key = DataKey::generate(&shared.parts.entropy);
-        let create = |request: &pb::CreateMultipartUploadRequest, view: &State, admission: &mut Admission| {
-            let sealed = shared.seal(&seal_of(&request.bucket_name, &request.key), key.text());
-            upload::create(request, sealed, view, admission)
-        };
+        let create =
+            |request: &pb::CreateMultipartUploadRequest, view: &Installation, admission: &mut Admission| {
+                let sealed = shared.seal(&seal_of(&request.bucket_name, &request.key), key.text());
+                upload::create(request, sealed, view, admission)
+            };
         self.change(request, create, |upload, _| Ok(upload)).await
     }
 
@@ -152,7 +153,7 @@ impl Objects for Handlers {
 
     async fn upload_part_copy(&self, request: Request<pb::UploadPartCopyRequest>) -> Answer<pb::Part> {
         let (shared, copy) = (self.shared(), request.get_ref());
-        let (view, from) = (shared.linearized_view(None).await?, copy.source.clone().unwrap_or_default());
+        let (view, from) = (shared.installation().await?, copy.source.clone().unwrap_or_default());
         let original = object::source(&from, &view).map_err(Error::from)?;
         let bytes = copy.range.as_ref().map(|range| object::resolve(range, original.size()));
         let bytes = bytes.transpose().map_err(Error::from)?.unwrap_or_else(|| 0..original.size());
@@ -172,7 +173,7 @@ impl Objects for Handlers {
         mut request: Request<pb::CompleteMultipartUploadRequest>,
     ) -> Answer<pb::Object> {
         let (shared, given) = (self.shared(), request.get_mut());
-        let (view, named) = (shared.linearized_view(None).await?, given.upload.clone().unwrap_or_default());
+        let (view, named) = (shared.installation().await?, given.upload.clone().unwrap_or_default());
         if let Some(checksum) = given.checksum.clone().filter(|_| upload::completed(&named, &view).is_none())
         {
             let found = upload::find(&named, &view).map_err(Error::from)?;
@@ -181,15 +182,16 @@ impl Objects for Handlers {
         }
         let etag = checksum::multipart_etag(&given.parts);
         let complete =
-            |request: &pb::CompleteMultipartUploadRequest, view: &State, admission: &mut Admission| {
+            |request: &pb::CompleteMultipartUploadRequest, view: &Installation, admission: &mut Admission| {
                 upload::complete(request, &etag, view, admission.now)
             };
-        self.decide(request, complete, |done: Done<pb::Object>| Ok(done.subject)).await
+        self.decide(request, complete, |done: Done<pb::Object, _>| Ok(done.subject)).await
     }
 
     async fn abort_multipart_upload(&self, request: Request<pb::UploadRequest>) -> Answer<pb::Changed> {
-        let abort =
-            |request: &pb::UploadRequest, view: &State, _: &mut Admission| upload::abort(request, view);
+        let abort = |request: &pb::UploadRequest, view: &Installation, _: &mut Admission| {
+            upload::abort(request, view)
+        };
         self.change(request, abort, |(), _| Ok(pb::Changed {})).await
     }
 
@@ -217,7 +219,7 @@ impl Handlers {
         let (named, mut content) =
             (part.upload.clone().unwrap_or_default(), part.content.clone().unwrap_or_default());
         let key = {
-            let view = shared.linearized_view(None).await?;
+            let view = shared.installation().await?;
             let found = upload::check_part(&named, (part.part_number, incoming.size), Some(&content), &view);
             let found = found.map_err(Error::from)?;
             let algorithm = &found.request.checksum_algorithm;
@@ -227,7 +229,7 @@ impl Handlers {
             shared.data_key(&seal_of(&named.bucket_name, &named.key), &found.sealed_key)?
         };
         let stored = shared.store_part(incoming, &content, &key).await?;
-        let commit = |part: &pb::UploadPartRequest, view: &State, _: &mut Admission| {
+        let commit = |part: &pb::UploadPartRequest, view: &Installation, _: &mut Admission| {
             upload::put_part(&named, part.part_number, stored.clone(), view)
         };
         self.change(request, commit, |part, _| Ok(part)).await

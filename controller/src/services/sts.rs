@@ -5,7 +5,7 @@ use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::time::Timestamp;
 use berth_model::iam::policy::Context;
 use berth_model::iam::trust::{Visitor, admits};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::sts::v1 as pb;
 use berth_proto::sts::v1::security_tokens_server::SecurityTokens;
 use tonic::{Request, Response};
@@ -74,7 +74,7 @@ impl SecurityTokens for Handlers {
         let principal = caller(&request)?;
         let request = request.into_inner();
         let shared = self.shared();
-        let view = shared.linearized_view(None).await?;
+        let view = shared.installation().await?;
         if request.token_code.is_some() {
             let text =
                 "MultiFactorAuthentication failed, unable to validate MFA code: no devices are known here.";
@@ -129,7 +129,7 @@ impl SecurityTokens for Handlers {
         context.set("sts:RoleSessionName", request.role_session_name());
         context.set("aws:SecureTransport", origin.is_secure.to_string());
         context.set_all("aws:SourceIp", origin.ip.map(|ip| ip.to_canonical().to_string()));
-        let current = shared.linearized_view(None).await?;
+        let current = shared.installation().await?;
         let role =
             current.role_by_arn(request.role_arn()).filter(|role| admits(&role.trust, &visitor, context));
         let role = role.ok_or_else(|| denied(&format!("Not authorized to perform {WEB_IDENTITY}")))?;
@@ -150,7 +150,12 @@ impl SecurityTokens for Handlers {
 }
 
 /// A role without a policy has an administrator's rights, so a web identity gets it only in audit mode.
-fn check_web_role(name: &str, arn: &str, view: &State, record: Option<&CallRecord>) -> Result<(), Error> {
+fn check_web_role(
+    name: &str,
+    arn: &str,
+    view: &Installation,
+    record: Option<&CallRecord>,
+) -> Result<(), Error> {
     if view.enforced_mode(name) == Mode::Enforced {
         return Ok(());
     }
@@ -177,7 +182,7 @@ impl Shared {
         base: Claims,
         assumed: Assumed,
         seconds: i32,
-        view: &State,
+        view: &Installation,
     ) -> (Option<pb::Credentials>, Option<pb::AssumedRoleUser>) {
         let user = session::user(&assumed, view.scope());
         let until_unix_ms = self.parts.clock.unix_ms() + i64::from(seconds) * 1_000;

@@ -9,7 +9,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::ecs::validate::task_endpoint as validate;
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_process::token::proof::Proven;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::task_endpoints_server::TaskEndpoints;
@@ -125,7 +125,7 @@ impl TaskEndpoints for Handlers {
         let request = request.into_inner();
         let asked = (&*request.container_instance_id, &*request.task_id);
         let (view, task, definition) = self.task(&caller, asked).await?;
-        let deployment = self.shared().linearized_view(None).await?;
+        let deployment = self.shared().installation().await?;
         let workload = Workload { definition: &definition.definition, overrides: task.overrides.as_deref() };
         let role = workload.execution_role().map(|role| {
             ExecutionRole::new(role, &task, (&view, &deployment), self.shared().now(), record.as_ref())
@@ -169,7 +169,7 @@ impl Handlers {
         &self,
         caller: &Caller,
         (container_instance, task): (&str, &str),
-    ) -> Result<(View, Arc<Task>, Arc<TaskDefinition>), Status> {
+    ) -> Result<(RegionView, Arc<Task>, Arc<TaskDefinition>), Status> {
         // Agents share one key: without this, one could ask for the secrets of another's tasks.
         caller.proven.check(container_instance)?;
         let view = self.shared().linearized_view(caller.region.as_ref()).await.map_err(Status::from)?;

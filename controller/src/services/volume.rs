@@ -3,7 +3,7 @@
 //! A backup or restore runs in the call that requested it. Moves and deletions run on the leader, in `worker`.
 
 use berth_model::core::error::ApiError;
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State};
 use berth_model::validate::{Accepted, Admission};
 use berth_model::volume::{Command, validate};
 use berth_proto::agent::v1::volume_access::Action;
@@ -116,7 +116,7 @@ impl Volumes for Handlers {
     }
 }
 
-async fn begin<Q: InCluster>(
+async fn begin<Q: InCluster<Scope = State>>(
     handlers: &Handlers,
     request: Request<Q>,
     validate: fn(&Q, &State, &mut Admission) -> Accepted<Command>,
@@ -130,7 +130,7 @@ async fn begin<Q: InCluster>(
     Ok(begun.await?.into_inner())
 }
 
-fn changed(command: Command, view: &View) -> Result<pb::VolumesResponse, Error> {
+fn changed(command: Command, view: &RegionView) -> Result<pb::VolumesResponse, Error> {
     Ok(render::volumes(command.names.iter().filter_map(|name| view.volume(&command.cluster, name)), view))
 }
 

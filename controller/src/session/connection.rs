@@ -105,7 +105,7 @@ impl Connection {
         }
     }
 
-    fn view(&self) -> View {
+    fn view(&self) -> RegionView {
         self.sessions.view(self.region.as_ref())
     }
 
@@ -359,7 +359,7 @@ impl Connection {
         let Some(checks) = self.health.filter(|_| self.in_flight.is_none()) else { return };
         let (view, command) = (self.view(), Command::SetInstanceHealth(self.instance, checks));
         let differs = view.instance(self.instance).is_some_and(|known| known.health.checks != checks);
-        if differs && command.level() <= self.sessions.view(None).level() {
+        if differs && command.level() <= self.sessions.consensus.view().level() {
             let (proposer, command) = (self.sessions.proposer.clone(), view.addressed(command));
             self.in_flight = Some(async move { (0, proposer.propose(command).await.map(drop)) }.boxed());
         }
@@ -406,7 +406,7 @@ impl Connection {
 
     /// Checked for every message in either direction, so a revocation ends the session within one heartbeat.
     async fn check_credential(&mut self) -> Result<(), End> {
-        let whole = self.sessions.view(None);
+        let whole = self.sessions.consensus.view();
         if self.credential.check_instance(self.instance, &whole).is_ok() {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use berth_model::core::id::InstanceId;
 use berth_model::host::validate;
-use berth_model::state::State;
+use berth_model::state::{Installation, State};
 use berth_proto::agent::v1 as pb;
 use tonic::Status;
 
@@ -21,7 +21,7 @@ impl Sessions {
         let denied = |error: berth_model::core::error::ApiError| Status::permission_denied(error.message);
         let instance = hello.container_instance_id.parse();
         let instance = instance.map_err(|_| Status::invalid_argument("invalid container instance id"))?;
-        let view = self.view(None);
+        let view = self.consensus.view();
         hello.host_name = credential.host_name(&hello.host_name, &view)?;
         let Some(host) = credential.host() else {
             return credential.check_instance(instance, &view).map_err(denied);
@@ -38,7 +38,7 @@ impl Sessions {
 pub(super) fn credible_copies(
     instance: InstanceId,
     copies: &[pb::PersistentVolume],
-    (region, deployment): (&State, &State),
+    (region, deployment): (&State, &Installation),
 ) -> Vec<pb::PersistentVolume> {
     let is_of_another = |copy: &pb::PersistentVolume| {
         let holder = region.volume(&copy.cluster.as_str().into(), &copy.name).and_then(|volume| volume.host);

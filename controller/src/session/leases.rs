@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::core::id::InstanceId;
-use berth_model::state::State;
+use berth_model::state::{Installation, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -123,7 +123,7 @@ impl Leases {
     }
 
     /// Keeps nothing of instances that no region has.
-    pub fn forget_unknown(&self, state: &State) {
+    pub fn forget_unknown(&self, state: &Installation) {
         let mut leases = self.0.lock();
         leases.heard.retain(|id, _| state.region_of_instance(*id).is_some());
         leases.suspects.retain(|id| state.region_of_instance(*id).is_some());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use berth_model::core::id::Region;
 use berth_model::servicediscovery::view::follower::Follower;
 use berth_model::servicediscovery::view::table::{Table, Update};
-use berth_model::state::State;
+use berth_model::state::{Installation, State};
 use berth_proto::agent::v1 as pb;
 use tokio::time::sleep;
 
@@ -107,14 +107,14 @@ impl Sessions {
     }
 }
 
-fn is_current(followers: &Followers, view: &State) -> bool {
+fn is_current(followers: &Followers, view: &Installation) -> bool {
     let is_followed = |region: &State| {
         followers.get(&region.region().cloned()).is_some_and(|it| it.is_current(region, view.route53()))
     };
     view.every_region().count() == followers.len() && view.every_region().all(is_followed)
 }
 
-fn follow(mut followers: Followers, view: &State, domain: &str) -> Followers {
+fn follow(mut followers: Followers, view: &Installation, domain: &str) -> Followers {
     let next = |region: &State| {
         let key = region.region().cloned();
         let mut follower = followers.remove(&key).unwrap_or_else(|| Follower::new(domain));

@@ -6,7 +6,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::core::wire::Wire;
 use berth_model::ec2::network::TASK_ENI;
 use berth_model::ecs::cluster::{Cluster, ClusterStatus};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::ecs::v1 as ecs;
 
 use super::network::Told;
@@ -55,20 +55,20 @@ async fn an_agent_that_was_told_more_elsewhere_is_greeted_with_no_less() {
     assert_eq!(manifest::generation(&view, id), generation);
 }
 
-fn apply(state: &mut State, command: Command) {
+fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: Timestamp::default(), traceparent: None };
     state.apply(state.revision() + 1, &envelope).reply.unwrap();
 }
 
 /// A state with the cluster of [`join`].
-pub(super) fn fleet_state() -> State {
-    let mut state = State::default();
+pub(super) fn fleet_state() -> Installation {
+    let mut state = Installation::default();
     apply(&mut state, Command::CreateCluster(cluster()));
     state
 }
 
 /// Registers an instance that gives its tasks addresses.
-pub(super) fn join(state: &mut State, number: u8) -> InstanceId {
+pub(super) fn join(state: &mut Installation, number: u8) -> InstanceId {
     let able = ecs::Attribute { name: Some(TASK_ENI.to_owned()), ..ecs::Attribute::default() };
     let hello = pb::Hello {
         container_instance_id: format!("{number:02}").repeat(16),

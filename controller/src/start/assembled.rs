@@ -196,13 +196,16 @@ impl Assembled {
             proposer,
             entropy,
             policy: config.policy(),
-            liveness: Arc::new(move |view| {
-                // The state of the deployment's own region has the others in it.
-                if view.region().is_none() {
-                    silent.forget_unknown(view);
-                }
-                (silent.silent(view, VOUCHED_WINDOW), silent.returned(view, VOUCHED_WINDOW))
-            }),
+            liveness: {
+                let feed = consensus.feed().clone();
+                Arc::new(move |view| {
+                    // Once in each round of all regions.
+                    if view.region().is_none() {
+                        silent.forget_unknown(&feed.view());
+                    }
+                    (silent.silent(view, VOUCHED_WINDOW), silent.returned(view, VOUCHED_WINDOW))
+                })
+            },
             sight: {
                 let feed = consensus.feed().clone();
                 Arc::new(move |view, now| seen.plan(view, feed.view().level(), now))

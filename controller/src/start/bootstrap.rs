@@ -105,6 +105,7 @@ fn default_cluster(view: &View, now: Timestamp) -> Option<Command> {
         pool: Pool::default(),
         domain: String::new(),
         has_issuer: false,
+        installation: View::clone(view),
     };
     let (name, create) = cluster::create(&CreateClusterRequest::default(), view, &mut admission).ok()?;
     view.cluster(&name).is_none().then_some(create)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_model::core::digest::Digest;
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
@@ -380,7 +380,7 @@ impl Store {
 /// When this state began, by a bootstrap or by a restore. Blobs from before may belong to a state that it replaced.
 ///
 /// The bootstrap is dated by the oldest access key. If that is deleted the epoch advances, which only delays the sweep.
-fn epoch_ms(state: &State) -> i64 {
+fn epoch_ms(state: &Installation) -> i64 {
     let born = || state.access_keys().map(|key| key.created_at).min();
     state.restored_at().or_else(born).map_or(0, |began| began.unix_ms())
 }

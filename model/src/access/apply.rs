@@ -4,8 +4,9 @@ use crate::access::{Command, LEVEL};
 use crate::apply::{APPLIED, Context};
 use crate::command::Reply;
 use crate::core::error::ApiError;
+use crate::state::Installation;
 
-pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     let access = &mut context.state.access;
     match command {
         Command::Enforce(names) => {
@@ -29,14 +30,14 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
 }
 
 /// Puts the existing roles into audit mode if raising the feature level to `level` begins enforcement.
-pub(crate) fn begin_audit(context: &mut Context<'_>, level: u32) {
+pub(crate) fn begin_audit(context: &mut Context<'_, Installation>, level: u32) {
     if context.state.level < LEVEL && level >= LEVEL {
         let names: Vec<String> = context.state.role_names().into_iter().map(str::to_owned).collect();
         audit(context, &names);
     }
 }
 
-fn audit(context: &mut Context<'_>, names: &[String]) {
+fn audit(context: &mut Context<'_, Installation>, names: &[String]) {
     for name in names {
         let id = context.state.role(name).map(|role| role.id.clone());
         context.state.access.audited.insert(name.clone(), id);

@@ -5,17 +5,17 @@ use berth_proto::admin::v1 as pb;
 use crate::access::{self, Mode, role_name};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::Accepted;
 
 /// The mode, without the names of roles.
-pub fn summary(view: &State) -> pb::AccessMode {
+pub fn summary(view: &Installation) -> pb::AccessMode {
     let audited_role_count = u32::try_from(view.audited_roles().len()).unwrap_or(u32::MAX);
     pb::AccessMode { strict: view.is_strict(), audited_role_count, ..pb::AccessMode::default() }
 }
 
 /// The mode, with the names of roles.
-pub fn describe(view: &State) -> pb::AccessMode {
+pub fn describe(view: &Installation) -> pb::AccessMode {
     let unrestricted =
         view.role_names().into_iter().filter(|name| view.enforced_mode(name) == Mode::Unrestricted);
     pb::AccessMode {
@@ -26,7 +26,7 @@ pub fn describe(view: &State) -> pb::AccessMode {
 }
 
 /// UpdateAccessMode.
-pub fn update(request: &pb::UpdateAccessModeRequest, view: &State) -> Accepted<()> {
+pub fn update(request: &pb::UpdateAccessModeRequest, view: &Installation) -> Accepted<()> {
     let change = match (request.change(), request.roles.is_empty()) {
         (pb::AccessModeChange::Enforce, true) => access::Command::EnforceAll,
         (pb::AccessModeChange::Enforce, false) => access::Command::Enforce(known(&request.roles, view)?),
@@ -44,7 +44,7 @@ pub fn update(request: &pb::UpdateAccessModeRequest, view: &State) -> Accepted<(
     Ok(((), Command::Access(change)))
 }
 
-fn known(references: &[String], view: &State) -> Result<Vec<String>, ApiError> {
+fn known(references: &[String], view: &Installation) -> Result<Vec<String>, ApiError> {
     let mut all = view.role_names();
     all.extend(view.audited_roles());
     let mut names: Vec<&str> = references.iter().map(|reference| role_name(reference)).collect();

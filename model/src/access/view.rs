@@ -1,14 +1,14 @@
-//! Read-only queries on the access mode. Call them on the deployment's state, not on a region's.
+//! Read-only queries on the access mode.
 
 use std::collections::BTreeSet;
 
 use crate::access::{LEVEL, Mode, role_name};
 use crate::iam::Role;
-use crate::state::State;
+use crate::state::{Installation, State};
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
+impl Installation {
     /// Whether a role without a policy has no rights.
     pub fn is_strict(&self) -> bool {
         self.access.is_strict
@@ -28,9 +28,9 @@ impl State {
     /// The names of all roles: those in IAM, and those that task definitions and running tasks refer to.
     pub fn role_names(&self) -> BTreeSet<&str> {
         let regions = || self.every_region();
-        let definitions = regions().flat_map(Self::task_definitions).map(|it| &it.definition);
+        let definitions = regions().flat_map(State::task_definitions).map(|it| &it.definition);
         let defined = definitions.flat_map(|it| [it.task_role_arn(), it.execution_role_arn()]);
-        let tasks = regions().flat_map(Self::tasks).filter(|task| !task.is_stopped());
+        let tasks = regions().flat_map(State::tasks).filter(|task| !task.is_stopped());
         let overrides = tasks.filter_map(|task| task.overrides.as_deref());
         let overridden = overrides.flat_map(|it| [it.task_role_arn(), it.execution_role_arn()]);
         let referred = defined.chain(overridden).filter(|role| !role.is_empty()).map(role_name);

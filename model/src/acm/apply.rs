@@ -2,9 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::acm::{Command, arn, in_use};
-use crate::apply::{APPLIED, Context, UNCHANGED};
+use crate::acm::{Command, PrivateCa, arn, in_use};
+use crate::apply::{APPLIED, Context, UNCHANGED, not_regional};
 use crate::command::{Rejection, Reply};
+use crate::state::Installation;
+
+pub(crate) fn create_ca(context: &mut Context<'_, Installation>, ca: &PrivateCa) -> Reply {
+    if context.state.private_ca.is_some() {
+        return UNCHANGED;
+    }
+    context.state.private_ca = Some(ca.clone());
+    APPLIED
+}
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     match command {
@@ -18,11 +27,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
             context.state.certificates.insert(certificate.id.clone(), kept);
             APPLIED
         }
-        Command::CreateCa(_) if context.state.private_ca.is_some() => UNCHANGED,
-        Command::CreateCa(ca) => {
-            context.state.private_ca = Some(ca.clone());
-            APPLIED
-        }
+        Command::CreateCa(_) => Err(not_regional()),
         Command::Delete(id) => {
             let arn = arn(id, &context.state.scope);
             if context.state.certificate_users(&arn).next().is_some() {

@@ -13,7 +13,6 @@ use crate::core::page::{self, Order, Page};
 use crate::core::tag::{self, TAGS_PER_RESOURCE, of_pairs};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
-use crate::route53;
 use crate::state::State;
 use crate::validate::{Accepted, Admission, Decided, Listed};
 
@@ -89,16 +88,7 @@ pub fn request(
     view: &State,
     admission: &Admission,
 ) -> Decided<String> {
-    request_beside(request, id, (view, view.route53()), admission)
-}
-
-/// The same in a region that does not hold the deployment's hosted zones.
-pub fn request_beside(
-    request: &pb::RequestCertificateRequest,
-    id: &str,
-    (view, hosted): (&State, &route53::Tables),
-    admission: &Admission,
-) -> Decided<String> {
+    let hosted = admission.installation.route53();
     let is_private = !admission.has_issuer;
     let names = names(request, is_private)?;
     let unsupported =

@@ -1,7 +1,16 @@
 //! Read-only queries on the state of Certificate Manager.
 
 use crate::acm::Certificate;
-use crate::state::State;
+use crate::state::{Installation, State};
+
+// === impl Installation ===
+
+impl Installation {
+    /// The private CA, once it has issued a certificate.
+    pub fn private_ca(&self) -> Option<&super::PrivateCa> {
+        self.private_ca.as_ref()
+    }
+}
 
 // === impl State ===
 
@@ -9,11 +18,6 @@ impl State {
     /// Every certificate, by id.
     pub fn certificates(&self) -> impl Iterator<Item = &Certificate> {
         self.certificates.values().map(AsRef::as_ref)
-    }
-
-    /// The private CA, once it has issued a certificate. Only the deployment's own region has it.
-    pub fn private_ca(&self) -> Option<&super::PrivateCa> {
-        self.private_ca.as_ref()
     }
 
     /// The certificate of an ARN.

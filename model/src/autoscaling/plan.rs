@@ -15,7 +15,7 @@ use crate::ecs::capacity_provider::CapacityProvider;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::ecs::view::capacity_provider::{self, Settings};
 use crate::plan::Plan;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 mod consolidate;
 mod fleet;
@@ -46,7 +46,7 @@ pub struct Explanation {
 }
 
 /// Plans for a group of the region `view`. `whole` is the deployment's state, which has the drivers and the hosts.
-pub fn plan(view: &State, whole: &State, name: &str, now: Timestamp, ids: &mut Ids) -> Plan {
+pub fn plan(view: &State, whole: &Installation, name: &str, now: Timestamp, ids: &mut Ids) -> Plan {
     let Some(group) = view.asg().group(name) else { return Plan::default() };
     let mut round = Round::new(view, &whole.asg().drivers, group, now, Ids::from_seed(ids.number()));
     round.advance_machines(whole.hosts());

@@ -25,7 +25,7 @@ struct Draft<'a> {
 
 pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     // Clients drop events that are older than their request.
-    let now = context.now.max(context.state.newest());
+    let now = context.now.max(context.shared.newest);
     let tables = &context.state.stacks;
     let mut draft = Draft { stack: original(command, tables, now)?, tables, now };
     for edit in &command.edits {

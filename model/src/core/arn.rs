@@ -239,8 +239,13 @@ pub struct NotThisKind;
 /// FNV-1a over 128 bits: spreads container names over ids without a cryptographic need.
 pub fn fnv128(bytes: &[u8]) -> u128 {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    fnv128_from(BASIS, bytes)
+}
+
+/// Continues a hash with more bytes.
+pub(crate) fn fnv128_from(hash: u128, bytes: &[u8]) -> u128 {
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
-    bytes.iter().fold(BASIS, |hash, byte| (hash ^ u128::from(*byte)).wrapping_mul(PRIME))
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u128::from(*byte)).wrapping_mul(PRIME))
 }
 
 #[cfg(test)]

@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::apply::Applied;
+use crate::apply::{Applied, Shared};
 use crate::command::{Command, Envelope, InRegion, Rejection};
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::Revision;
 use crate::core::limits::REGIONS;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
-use crate::state::State;
+use crate::state::Installation;
 
 /// Applies a command where it says.
-pub(super) fn apply(state: &mut State, revision: Revision, envelope: &Envelope) -> Applied {
+pub(super) fn apply(state: &mut Installation, revision: Revision, envelope: &Envelope) -> Applied {
     let now = envelope.issued_at;
     let Command::InRegion(there) = &envelope.command else {
         return match check_instance(state, None, &envelope.command) {
-            Ok(()) => state.apply_here(revision, now, &envelope.command),
+            Ok(()) => state.apply_at_home(revision, now, &envelope.command),
             Err(rejection) => rejected(rejection),
         };
     };
@@ -34,14 +34,15 @@ pub(super) fn apply(state: &mut State, revision: Revision, envelope: &Envelope) 
     }
 }
 
-fn apply_there(state: &mut State, revision: Revision, now: Timestamp, there: &InRegion) -> Applied {
+fn apply_there(state: &mut Installation, revision: Revision, now: Timestamp, there: &InRegion) -> Applied {
     let InRegion { region, command } = there;
+    let shared = Shared::of(state, Some(region));
     let is_full = state.regions.len() >= REGIONS;
     let applied = match state.regions.get_mut(region) {
         Some(known) => {
             let known = Arc::make_mut(known);
             let before = known.revision;
-            let applied = known.apply_here(revision, now, command);
+            let applied = known.apply_here(revision, now, shared, command);
             if applied.reply.is_err() {
                 known.revision = before;
             }
@@ -53,7 +54,7 @@ fn apply_there(state: &mut State, revision: Revision, now: Timestamp, there: &In
         }
         None => {
             let mut made = state.empty_region(region);
-            let applied = made.apply_here(revision, now, command);
+            let applied = made.apply_here(revision, now, shared, command);
             if applied.reply.is_ok() {
                 state.regions.insert(region.clone(), Arc::new(made));
             }
@@ -67,7 +68,11 @@ fn apply_there(state: &mut State, revision: Revision, now: Timestamp, there: &In
 }
 
 /// An instance is in one region: its agent, its leases and its tasks are known by its id alone.
-fn check_instance(state: &State, there: Option<&InRegion>, command: &Command) -> Result<(), Rejection> {
+fn check_instance(
+    state: &Installation,
+    there: Option<&InRegion>,
+    command: &Command,
+) -> Result<(), Rejection> {
     let Command::RegisterInstance(offer) = command else { return Ok(()) };
     let region = there.map(|there| &there.region);
     match state.region_of_instance(offer.id).filter(|known| known.region() != region) {
@@ -81,7 +86,7 @@ fn check_instance(state: &State, there: Option<&InRegion>, command: &Command) ->
 }
 
 /// Addresses are the deployment's: no instance of any region has another's.
-fn check_block(state: &State, offer: &ContainerInstance) -> Result<(), Rejection> {
+fn check_block(state: &Installation, offer: &ContainerInstance) -> Result<(), Rejection> {
     let Some(place) = offer.network else { return Ok(()) };
     let taken = state.blocks_in_use().find(|(id, block)| *id != offer.id && block.overlaps(place.block));
     match taken {

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::core::id::ClusterName;
 use crate::ecs::cluster::Cluster;
 use crate::fixture::{self, Dice, Machine};
-use crate::state::State;
+use crate::state::Installation;
 use crate::state::invariant::check;
 
 mod arbitrary;
@@ -32,7 +32,7 @@ fn a_clock_that_is_put_back_does_not_make_the_state_younger() {
 }
 
 /// The state as it would be had this revision not been.
-fn at_revision(mut state: State, revision: u64) -> State {
+fn at_revision(mut state: Installation, revision: u64) -> Installation {
     state.skip(revision);
     state
 }
@@ -57,7 +57,7 @@ proptest! {
             prop_assert!(violations.is_empty(), "{violations:?} after {text}");
         }
         let bytes = machine.state.encode_snapshot();
-        let restored = State::decode_snapshot(&bytes).expect("it was written by this build");
+        let restored = Installation::decode_snapshot(&bytes).expect("it was written by this build");
         prop_assert!(restored == machine.state, "a snapshot lost something");
 
         let mut replayed = Machine::new().state;

@@ -6,7 +6,7 @@ use crate::core::id::InstanceId;
 use crate::ec2::network::{Addressing, Block};
 use crate::ec2::security_group::SecurityGroup;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use crate::state::State;
+use crate::state::{Installation, State};
 
 pub mod launch_template;
 pub mod network;
@@ -52,7 +52,7 @@ impl Addressing {
     /// One that an instance had which is not forgotten yet is the last resort: its host may not know that it is over.
     /// Where the search begins follows from the instance's id, so that instances that register at the same time seldom
     /// want the same block.
-    pub fn choose(&self, state: &State, instance: InstanceId) -> Option<Block> {
+    pub fn choose(&self, state: &Installation, instance: InstanceId) -> Option<Block> {
         let known = state.region_of_instance(instance).and_then(|state| state.instance(instance));
         let own = known.and_then(|known| known.network).map(|place| place.block);
         if let Some(own) = own.filter(|own| self.range.holds(*own)) {
@@ -65,9 +65,9 @@ impl Addressing {
     }
 }
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
+impl Installation {
     /// The blocks that may not be given to others, over all regions, and whose they are.
     pub fn blocks_in_use(&self) -> impl Iterator<Item = (InstanceId, Block)> {
         self.every_region().flat_map(|region| {
@@ -78,10 +78,12 @@ impl State {
 
     /// The blocks of all instances that are not forgotten, over all regions, and whose they are.
     fn blocks_remembered(&self) -> impl Iterator<Item = (InstanceId, Block)> {
-        let instances = self.every_region().flat_map(Self::instances);
+        let instances = self.every_region().flat_map(State::instances);
         instances.filter_map(|instance| Some((instance.id, instance.network?.block)))
     }
+}
 
+impl State {
     /// Whether a task with an address of its block may be there.
     fn holds_block(&self, instance: &ContainerInstance) -> bool {
         instance.status != InstanceStatus::Inactive

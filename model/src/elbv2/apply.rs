@@ -93,7 +93,7 @@ fn put_balancer(context: &mut Context<'_>, balancer: &LoadBalancer) -> Reply {
         others.any(|other| other.shares_addresses(balancer) && other.has_port(port))
     };
     let mut added = balancer.listeners.iter().map(|listener| listener.port).filter(is_new);
-    if context.state.level >= PORT_CHECK_LEVEL && added.any(is_taken) {
+    if context.shared.level >= PORT_CHECK_LEVEL && added.any(is_taken) {
         return Err(Rejection::Stale { seen: current, current: current + 1 });
     }
     if let Some(lost) = balancer.groups().find(|arn| tables.group(arn, &context.state.scope).is_none()) {

@@ -260,7 +260,7 @@ fn access_log_group(
     if !attributes.flag(ACCESS_LOGS) || view.log_group(name).is_some() {
         return Ok(None);
     }
-    if view.s3().bucket(name).is_ok() {
+    if admission.installation.s3().bucket(name).is_ok() {
         return crate::logs::validate::create_for_container(name, view, admission)
             .map(|((), create)| Some(create));
     }

@@ -250,7 +250,7 @@ fn a_key_rotation_reaches_the_credentials_of_connections() {
         updated_at: START,
     };
     machine.must(Command::PutConnection(Box::new(connection)).into());
-    let record = host::view::sealed_values(&machine.state).next().unwrap().record;
+    let record = host::view::sealed_values(&machine.state, &machine.state).next().unwrap().record;
     let resealed = host::Resealed { record, old_prefix: b"old".to_vec(), sealed: b"new".to_vec() };
     machine.must(command::Command::Host(Box::new(host::Command::Reseal(vec![resealed]))));
     assert_eq!(machine.state.events.connections["c"].sealed, b"new");

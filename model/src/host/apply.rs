@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::{APPLIED, Context, UNCHANGED, gone};
+use crate::apply::{APPLIED, Context, UNCHANGED, gone, not_regional};
 use crate::change::Change;
 use crate::command::Reply;
 use crate::core::id::InstanceId;
@@ -10,9 +10,9 @@ use crate::host::limits::{REVOKED_RETENTION, TOKEN_RETENTION};
 use crate::host::view::{active, check_binding, check_name_is_free, check_usable};
 use crate::host::{Command, Component, Host, JoinToken, PublicKey, Resealed, SealedIn};
 use crate::iam::access_key::AccessKey;
-use crate::state::State;
+use crate::state::{Installation, State};
 
-pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     match command {
         Command::CreateToken(token) => create_token(context, token),
         Command::DeleteToken(id) => context.state.hosts.tokens.remove(id).map_or(UNCHANGED, |_| APPLIED),
@@ -34,7 +34,14 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-fn create_token(context: &mut Context<'_>, token: &JoinToken) -> Reply {
+/// A region has only its encrypted values to do with hosts and keys.
+pub(crate) fn apply_in_region(context: &mut Context<'_>, command: &Command) -> Reply {
+    let Command::Reseal(values) = command else { return Err(not_regional()) };
+    values.iter().for_each(|value| reseal_in_region(context.state, value));
+    APPLIED
+}
+
+fn create_token(context: &mut Context<'_, Installation>, token: &JoinToken) -> Reply {
     let (tables, now) = (&mut context.state.hosts, context.now);
     for old in tables.tokens.clone().values().filter(|old| now.since(old.expires_at) > TOKEN_RETENTION) {
         tables.tokens.remove(&old.id);
@@ -43,7 +50,7 @@ fn create_token(context: &mut Context<'_>, token: &JoinToken) -> Reply {
     APPLIED
 }
 
-fn join(context: &mut Context<'_>, host: &Host) -> Reply {
+fn join(context: &mut Context<'_, Installation>, host: &Host) -> Reply {
     if context.state.hosts.hosts.contains_key(&host.id) {
         return UNCHANGED;
     }
@@ -56,7 +63,7 @@ fn join(context: &mut Context<'_>, host: &Host) -> Reply {
     APPLIED
 }
 
-fn bind(state: &mut State, id: &str, instance: InstanceId) -> Reply {
+fn bind(state: &mut Installation, id: &str, instance: InstanceId) -> Reply {
     let host = active(id, state)?.clone();
     check_binding(&host, instance, state)?;
     if let Some(previous) = host.instance {
@@ -72,7 +79,7 @@ fn bind(state: &mut State, id: &str, instance: InstanceId) -> Reply {
 }
 
 fn renew(
-    context: &mut Context<'_>,
+    context: &mut Context<'_, Installation>,
     (id, component): (&str, Component),
     replaces: &[u8],
     key: &[u8],
@@ -88,7 +95,7 @@ fn renew(
     APPLIED
 }
 
-fn revoke(context: &mut Context<'_>, id: &str) -> Reply {
+fn revoke(context: &mut Context<'_, Installation>, id: &str) -> Reply {
     let (state, now) = (&mut *context.state, context.now);
     let host = state.hosts.hosts.get_mut(id).ok_or_else(|| gone("host", id))?;
     Arc::make_mut(host).revoked_at.get_or_insert(now);
@@ -102,7 +109,7 @@ fn revoke(context: &mut Context<'_>, id: &str) -> Reply {
     APPLIED
 }
 
-fn activate(context: &mut Context<'_>, generation: u32, keys: &[AccessKey]) -> Reply {
+fn activate(context: &mut Context<'_, Installation>, generation: u32, keys: &[AccessKey]) -> Reply {
     if generation <= context.state.hosts.key_generation {
         return UNCHANGED;
     }
@@ -116,16 +123,34 @@ fn activate(context: &mut Context<'_>, generation: u32, keys: &[AccessKey]) -> R
 }
 
 /// No generation or time of the record changes: its value is the same.
-fn reseal(state: &mut State, value: &Resealed) {
-    let replace = |sealed: &mut Vec<u8>| {
-        if !value.old_prefix.is_empty() && sealed.starts_with(&value.old_prefix) {
-            sealed.clone_from(&value.sealed);
-        }
-    };
+fn reseal(state: &mut Installation, value: &Resealed) {
+    let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
     match &value.record {
         SealedIn::AccessKey(id) => {
             state.keys.get_mut(id).into_iter().for_each(|key| replace(&mut key.sealed_secret));
         }
+        SealedIn::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
+        SealedIn::Object(bucket, key) => {
+            let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
+            object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
+        }
+        SealedIn::Upload(bucket, id) => {
+            let upload = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.uploads.get_mut(id));
+            upload.into_iter().for_each(|upload| replace(&mut Arc::make_mut(upload).sealed_key));
+        }
+        SealedIn::Secret(_)
+        | SealedIn::Parameter(_)
+        | SealedIn::Certificate(_)
+        | SealedIn::Stack(_)
+        | SealedIn::Subscription(_)
+        | SealedIn::Connection(_) => reseal_in_region(state, value),
+    }
+}
+
+/// The same for the records of a region.
+fn reseal_in_region(state: &mut State, value: &Resealed) {
+    let replace = |sealed: &mut Vec<u8>| replace(sealed, value);
+    match &value.record {
         SealedIn::Secret(name) => {
             let versions =
                 state.secrets.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
@@ -136,7 +161,6 @@ fn reseal(state: &mut State, value: &Resealed) {
                 state.parameters.get_mut(name).into_iter().flat_map(|it| &mut Arc::make_mut(it).versions);
             versions.for_each(|version| replace(&mut Arc::make_mut(version).sealed_value));
         }
-        SealedIn::PrivateCa => state.private_ca.iter_mut().for_each(|ca| replace(&mut ca.sealed_key)),
         SealedIn::Certificate(id) => {
             let Some(certificate) = state.certificates.get_mut(id).map(Arc::make_mut) else { return };
             replace(&mut certificate.sealed_key);
@@ -154,13 +178,12 @@ fn reseal(state: &mut State, value: &Resealed) {
             let connection = state.events.connections.get_mut(name);
             connection.into_iter().for_each(|connection| replace(&mut Arc::make_mut(connection).sealed));
         }
-        SealedIn::Object(bucket, key) => {
-            let object = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.objects.get_mut(key));
-            object.into_iter().for_each(|object| replace(&mut Arc::make_mut(object).sealed_key));
-        }
-        SealedIn::Upload(bucket, id) => {
-            let upload = state.s3.bucket_mut(bucket).and_then(|bucket| bucket.uploads.get_mut(id));
-            upload.into_iter().for_each(|upload| replace(&mut Arc::make_mut(upload).sealed_key));
-        }
+        SealedIn::AccessKey(_) | SealedIn::PrivateCa | SealedIn::Object(..) | SealedIn::Upload(..) => {}
+    }
+}
+
+fn replace(sealed: &mut Vec<u8>, value: &Resealed) {
+    if !value.old_prefix.is_empty() && sealed.starts_with(&value.old_prefix) {
+        sealed.clone_from(&value.sealed);
     }
 }

@@ -12,7 +12,7 @@ use crate::ecs::view::name;
 use crate::host::limits::{DEFAULT_TOKEN_TTL, HOSTS, PUBLIC_KEY_BYTES, TEXT_BYTES, TOKEN_TTL, TOKENS};
 use crate::host::view::{active, check_binding, check_name_is_free, check_usable, denied, named};
 use crate::host::{self, Component, Host, JoinToken, PublicKey};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
 /// What is stored of a token.
@@ -28,7 +28,7 @@ pub struct HashedToken {
 pub fn create_token(
     request: &pb::CreateJoinTokenRequest,
     (token, region): (&HashedToken, Option<&Region>),
-    view: &State,
+    view: &Installation,
     now: Timestamp,
 ) -> Accepted<JoinToken> {
     let home = view.every_region().find(|state| state.region() == region);
@@ -62,7 +62,7 @@ pub fn create_token(
 }
 
 /// DeleteJoinToken.
-pub fn delete_token(id: &str, view: &State) -> Accepted<()> {
+pub fn delete_token(id: &str, view: &Installation) -> Accepted<()> {
     // The text is not repeated: it may be a whole token.
     let missing = || ApiError::new(Exception::ResourceNotFound, "There is no join token with this id.");
     view.hosts().token(id).ok_or_else(missing)?;
@@ -73,7 +73,7 @@ pub fn delete_token(id: &str, view: &State) -> Accepted<()> {
 pub fn join(
     request: &pb::JoinHostRequest,
     (id, token): (&str, &HashedToken),
-    view: &State,
+    view: &Installation,
     now: Timestamp,
 ) -> Result<Option<Command>, ApiError> {
     if !request.cluster_id.is_empty() && request.cluster_id != view.cluster_id() {
@@ -125,7 +125,7 @@ pub fn bind(
     id: &str,
     instance: InstanceId,
     cluster: &str,
-    view: &State,
+    view: &Installation,
 ) -> Result<Option<Command>, ApiError> {
     let host = active(id, view)?;
     let home = view.every_region().find(|state| state.region() == host.region.as_ref());
@@ -145,7 +145,7 @@ pub fn renew(
     (id, component): (&str, Component),
     key: &[u8],
     is_signed_by: impl Fn(&[u8]) -> bool,
-    (view, due_before): (&State, Timestamp),
+    (view, due_before): (&Installation, Timestamp),
 ) -> Result<Option<Command>, ApiError> {
     check_key(key)?;
     let known = active(id, view)?.key(component).ok_or_else(|| denied("This host has no proxy key."))?;
@@ -163,7 +163,7 @@ pub fn renew(
 }
 
 /// RevokeHost, by host id, instance id or name. Returns the host's id.
-pub fn revoke(reference: &str, view: &State) -> Decided<String> {
+pub fn revoke(reference: &str, view: &Installation) -> Decided<String> {
     let hosts = view.hosts();
     let by_id = hosts.host(reference).or_else(|| hosts.owner(reference.parse().ok()?)).map(AsRef::as_ref);
     let revoked = || hosts.all().find(|host| host.name == reference).map(AsRef::as_ref);

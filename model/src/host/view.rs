@@ -9,7 +9,7 @@ use crate::host::{Host, JoinToken, SealedIn, Tables};
 use crate::s3;
 use crate::secretsmanager::Secret;
 use crate::ssm::parameter::Parameter;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 /// An encrypted value.
 #[derive(Debug)]
@@ -22,10 +22,10 @@ pub struct SealedValue<'a> {
     pub sealed: &'a [u8],
 }
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
-    /// Hosts and join tokens. Only the deployment's own region has any.
+impl Installation {
+    /// Hosts and join tokens.
     pub fn hosts(&self) -> &Tables {
         &self.hosts
     }
@@ -47,7 +47,7 @@ pub fn denied(message: impl Into<String>) -> ApiError {
 }
 
 /// A host that exists and is not revoked.
-pub fn active<'a>(id: &str, view: &'a State) -> Result<&'a Host, ApiError> {
+pub fn active<'a>(id: &str, view: &'a Installation) -> Result<&'a Host, ApiError> {
     match view.hosts.host(id) {
         Some(host) if host.revoked_at.is_none() => Ok(host),
         Some(_) => Err(denied(format!("Host {id} is revoked. Run `berth join` with a new token."))),
@@ -56,7 +56,7 @@ pub fn active<'a>(id: &str, view: &'a State) -> Result<&'a Host, ApiError> {
 }
 
 /// Checks that a host, or the shared key if `host` is `None`, may act for an instance.
-pub fn check_owner(host: Option<&str>, instance: InstanceId, view: &State) -> Result<(), ApiError> {
+pub fn check_owner(host: Option<&str>, instance: InstanceId, view: &Installation) -> Result<(), ApiError> {
     match (host, view.hosts.owners.get(&instance).map(String::as_str)) {
         (host, owner) if host == owner => Ok(()),
         (Some(host), _) => {
@@ -69,7 +69,7 @@ pub fn check_owner(host: Option<&str>, instance: InstanceId, view: &State) -> Re
 }
 
 /// Checks that a host may become the owner of an instance.
-pub fn check_binding(host: &Host, instance: InstanceId, view: &State) -> Result<(), ApiError> {
+pub fn check_binding(host: &Host, instance: InstanceId, view: &Installation) -> Result<(), ApiError> {
     let other = view.hosts.owner(instance).filter(|owner| owner.id != host.id && owner.revoked_at.is_none());
     if let Some(owner) = other {
         let text =
@@ -88,12 +88,12 @@ pub fn check_binding(host: &Host, instance: InstanceId, view: &State) -> Result<
 }
 
 /// The host that has this name and is not revoked. Names are unique, because load balancer targets can refer to them.
-pub fn named<'a>(name: &str, view: &'a State) -> Option<&'a Host> {
+pub fn named<'a>(name: &str, view: &'a Installation) -> Option<&'a Host> {
     view.hosts.all().map(AsRef::as_ref).find(|host| host.name == name && host.revoked_at.is_none())
 }
 
 /// Checks that no host has this name.
-pub fn check_name_is_free(name: &str, view: &State) -> Result<(), ApiError> {
+pub fn check_name_is_free(name: &str, view: &Installation) -> Result<(), ApiError> {
     named(name, view).map_or(Ok(()), |other| {
         let text =
             format!("Host {} is already named {name}. Revoke it, or choose another host name.", other.id);
@@ -112,13 +112,30 @@ pub fn check_usable(token: &JoinToken, now: Timestamp) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Every encrypted value of one region. `host::apply` has to know the same places.
-pub fn sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+/// Every encrypted value that commands for a region can re-seal. The home region has those of the installation too.
+/// `host::apply` has to know the same places.
+pub fn sealed_values<'a>(
+    installation: &'a Installation,
+    region: &'a State,
+) -> impl Iterator<Item = SealedValue<'a>> {
+    let shared = region.region().is_none().then(|| of_installation(installation));
+    shared.into_iter().flatten().chain(of_region(region)).filter(|value| !value.sealed.is_empty())
+}
+
+fn of_installation(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
     let keys = view.keys.values().map(|key| SealedValue {
         record: SealedIn::AccessKey(key.id.clone()),
         subject: key.id.clone(),
         sealed: &key.sealed_secret,
     });
+    keys.chain(data_keys(view)).chain(view.private_ca.iter().map(|ca| SealedValue {
+        record: SealedIn::PrivateCa,
+        subject: acm::CA_SEAL.to_owned(),
+        sealed: &ca.sealed_key,
+    }))
+}
+
+fn of_region(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
     let secrets = view.secrets.values().flat_map(|secret| {
         secret.versions.iter().map(|version| SealedValue {
             record: SealedIn::Secret(secret.name.clone()),
@@ -149,28 +166,16 @@ pub fn sealed_values(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
         subject: crate::events::Connection::seal_of(&connection.name),
         sealed: &connection.sealed,
     });
-    let all = keys
-        .chain(connections)
-        .chain(secrets)
-        .chain(parameters)
-        .chain(certificates)
-        .chain(stacks)
-        .chain(data_keys(view));
-    let all = all.chain(view.private_ca.iter().map(|ca| SealedValue {
-        record: SealedIn::PrivateCa,
-        subject: acm::CA_SEAL.to_owned(),
-        sealed: &ca.sealed_key,
-    }));
-    let all = all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
+    let all = connections.chain(secrets).chain(parameters).chain(certificates).chain(stacks);
+    all.chain(view.sns.subscriptions.values().map(|subscription| SealedValue {
         record: SealedIn::Subscription(subscription.arn.clone()),
         subject: subscription.arn.clone(),
         sealed: &subscription.sealed,
-    }));
-    all.filter(|value| !value.sealed.is_empty())
+    }))
 }
 
 /// The data keys of S3 objects and multipart uploads.
-fn data_keys(view: &State) -> impl Iterator<Item = SealedValue<'_>> {
+fn data_keys(view: &Installation) -> impl Iterator<Item = SealedValue<'_>> {
     view.s3.buckets().flat_map(|(name, bucket)| {
         let objects = bucket.objects.iter().map(move |(key, object)| SealedValue {
             record: SealedIn::Object(name.to_owned(), key.clone()),

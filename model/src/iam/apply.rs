@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::{Rejection, Reply};
 use crate::iam::{IdentityProvider, Role};
+use crate::state::Installation;
 
 pub(crate) mod access_key;
 pub(crate) mod entity;
 
 /// Void unless its generation is the next.
-pub(crate) fn put_role(context: &mut Context<'_>, role: &Role) -> Reply {
+pub(crate) fn put_role(context: &mut Context<'_, Installation>, role: &Role) -> Reply {
     let current = context.state.roles.get(&role.name).map_or(0, |known| known.generation);
     if role.generation != current + 1 {
         return Err(Rejection::Stale { seen: role.generation.saturating_sub(1), current });
@@ -19,13 +20,13 @@ pub(crate) fn put_role(context: &mut Context<'_>, role: &Role) -> Reply {
     APPLIED
 }
 
-pub(crate) fn delete_role(context: &mut Context<'_>, name: &str) -> Reply {
+pub(crate) fn delete_role(context: &mut Context<'_, Installation>, name: &str) -> Reply {
     context.state.roles.remove(name).map(|_| ()).ok_or_else(|| gone("role", name))?;
     APPLIED
 }
 
 /// An update is rejected unless its generation is the next.
-pub(crate) fn put_provider(context: &mut Context<'_>, provider: &IdentityProvider) -> Reply {
+pub(crate) fn put_provider(context: &mut Context<'_, Installation>, provider: &IdentityProvider) -> Reply {
     if let Some(seen) = provider.generation.checked_sub(1) {
         let known = context.state.identity_providers.get(&provider.place);
         let current = known.ok_or_else(|| gone("identity provider", &provider.place))?.generation;
@@ -37,7 +38,7 @@ pub(crate) fn put_provider(context: &mut Context<'_>, provider: &IdentityProvide
     APPLIED
 }
 
-pub(crate) fn delete_provider(context: &mut Context<'_>, place: &str) -> Reply {
+pub(crate) fn delete_provider(context: &mut Context<'_, Installation>, place: &str) -> Reply {
     let removed = context.state.identity_providers.remove(place);
     removed.map(|_| ()).ok_or_else(|| gone("identity provider", place))?;
     APPLIED

@@ -12,7 +12,7 @@ use crate::iam::entity::Header;
 use crate::iam::limits::{ROLES, TRUST_SIZE, WHITE_SPACE_FACTOR};
 use crate::iam::policy::{Document, Kind};
 use crate::iam::{self, Role};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 pub mod access_key;
@@ -39,7 +39,7 @@ const SESSION_S: std::ops::RangeInclusive<i32> = 3_600..=43_200;
 /// CreateRole.
 pub fn create_role(
     request: &pb::CreateRoleRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<String> {
     let name = checked_name("roleName", request.role_name(), NAME_LENGTH)?;
@@ -63,13 +63,13 @@ pub fn create_role(
 }
 
 /// GetRole, and whatever else asks for one.
-pub fn role<'a>(name: Option<&str>, view: &'a State) -> Result<&'a Role, ApiError> {
+pub fn role<'a>(name: Option<&str>, view: &'a Installation) -> Result<&'a Role, ApiError> {
     let name = name.unwrap_or_default();
     view.role(name).ok_or_else(|| missing(format!("The role with name {name} cannot be found.")))
 }
 
 /// UpdateRole. What is not given is as it is for a new role, but for the description, which stays.
-pub fn update_role(request: &pb::UpdateRoleRequest, view: &State) -> Accepted<()> {
+pub fn update_role(request: &pb::UpdateRoleRequest, view: &Installation) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     if let Some(given) = &request.description {
         role.description = description(given)?;
@@ -81,21 +81,24 @@ pub fn update_role(request: &pb::UpdateRoleRequest, view: &State) -> Accepted<()
 }
 
 /// UpdateRoleDescription.
-pub fn update_description(request: &pb::UpdateRoleDescriptionRequest, view: &State) -> Accepted<String> {
+pub fn update_description(
+    request: &pb::UpdateRoleDescriptionRequest,
+    view: &Installation,
+) -> Accepted<String> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     role.description = description(request.description())?;
     Ok((role.name.clone(), next(role).1))
 }
 
 /// UpdateAssumeRolePolicy.
-pub fn update_trust(request: &pb::UpdateAssumeRolePolicyRequest, view: &State) -> Accepted<()> {
+pub fn update_trust(request: &pb::UpdateAssumeRolePolicyRequest, view: &Installation) -> Accepted<()> {
     let mut role = role(request.role_name.as_deref(), view)?.clone();
     role.trust = document(request.policy_document(), Kind::Trust, TRUST_SIZE)?;
     Ok(next(role))
 }
 
 /// DeleteRole.
-pub fn delete_role(request: &pb::DeleteRoleRequest, view: &State) -> Accepted<()> {
+pub fn delete_role(request: &pb::DeleteRoleRequest, view: &Installation) -> Accepted<()> {
     let role = role(request.role_name.as_deref(), view)?;
     check_no_policies(&role.attached, &role.inline)?;
     if view.instance_profiles().any(|profile| profile.role.as_ref() == Some(&role.name)) {

@@ -1,15 +1,15 @@
-//! Read-only queries on the state of IAM. Only the root state has these tables, not that of a region.
+//! Read-only queries on the state of IAM.
 
 use crate::iam::access_key::AccessKey;
 use crate::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, split_arn};
 use crate::iam::{IdentityProvider, Role, built_in};
-use crate::state::State;
+use crate::state::Installation;
 
 mod principal;
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
+impl Installation {
     /// The role of this name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name).map(AsRef::as_ref)

@@ -3,8 +3,9 @@
 use crate::apply::{APPLIED, Context};
 use crate::command::Reply;
 use crate::route53::Command;
+use crate::state::Installation;
 
-pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     context.state.route53 = context.state.route53.after(command)?;
     APPLIED
 }

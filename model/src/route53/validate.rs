@@ -10,7 +10,7 @@ use crate::core::tag::of_pairs;
 use crate::ec2::{subnet, vpc};
 use crate::route53::limits::{BATCH_CHARACTERS, CHANGES_PER_BATCH, VALUES_PER_SET};
 use crate::route53::{self, Action, Edit, RecordSet, Vpc, Zone, record};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission, given};
 
 pub mod read;
@@ -24,7 +24,7 @@ const HEAVIEST: i64 = 255;
 /// CreateHostedZone.
 pub fn create(
     request: &pb::CreateHostedZoneRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<String> {
     let config = request.hosted_zone_config.clone().unwrap_or_default();
@@ -53,30 +53,36 @@ pub fn create(
 }
 
 /// A change that needs no other checks.
-pub fn edit(id: &str, edit: Edit, view: &State) -> Accepted<String> {
+pub fn edit(id: &str, edit: Edit, view: &Installation) -> Accepted<String> {
     let id = route53::short_id(id).to_owned();
     accept(id.clone(), route53::Command::Edit(id, edit), view)
 }
 
 /// AssociateVPCWithHostedZone.
-pub fn associate(request: &pb::AssociateVpcWithHostedZoneRequest, view: &State) -> Accepted<String> {
+pub fn associate(request: &pb::AssociateVpcWithHostedZoneRequest, view: &Installation) -> Accepted<String> {
     edit(request.hosted_zone_id(), Edit::Associate(existing_vpc(request.vpc.as_ref(), view)?), view)
 }
 
 /// DisassociateVPCFromHostedZone. The VPC may have been deleted.
-pub fn disassociate(request: &pb::DisassociateVpcFromHostedZoneRequest, view: &State) -> Accepted<String> {
+pub fn disassociate(
+    request: &pb::DisassociateVpcFromHostedZoneRequest,
+    view: &Installation,
+) -> Accepted<String> {
     edit(request.hosted_zone_id(), Edit::Disassociate(named_vpc(request.vpc.as_ref(), view)), view)
 }
 
 /// ChangeTagsForResource.
-pub fn change_tags(request: &pb::ChangeTagsForResourceRequest, view: &State) -> Accepted<String> {
+pub fn change_tags(request: &pb::ChangeTagsForResourceRequest, view: &Installation) -> Accepted<String> {
     read::check_type(request.resource_type())?;
     let put = of_pairs(request.add_tags.iter().map(|tag| (tag.key(), tag.value())))?;
     edit(request.resource_id(), Edit::Tags(put, request.remove_tag_keys.clone()), view)
 }
 
 /// ChangeResourceRecordSets.
-pub fn change_records(request: &pb::ChangeResourceRecordSetsRequest, view: &State) -> Accepted<String> {
+pub fn change_records(
+    request: &pb::ChangeResourceRecordSetsRequest,
+    view: &Installation,
+) -> Accepted<String> {
     let zone = view.route53().zone(request.hosted_zone_id())?;
     let changes = request.change_batch.as_ref().map(|batch| batch.changes.as_slice()).unwrap_or_default();
     let sets = changes.iter().filter_map(|change| change.resource_record_set.as_ref());
@@ -104,7 +110,7 @@ pub fn change_records(request: &pb::ChangeResourceRecordSetsRequest, view: &Stat
     edit(&zone.id, Edit::Records(changes.iter().map(change).collect::<Result<_, _>>()?), view)
 }
 
-fn accept(id: String, command: route53::Command, view: &State) -> Accepted<String> {
+fn accept(id: String, command: route53::Command, view: &Installation) -> Accepted<String> {
     view.route53().after(&command)?;
     Ok((id, Command::Route53(Box::new(command))))
 }
@@ -113,13 +119,13 @@ fn invalid_batch(message: String) -> ApiError {
     ApiError::new(Route53Error::InvalidChangeBatch.into(), message)
 }
 
-fn named_vpc(given: Option<&pb::Vpc>, view: &State) -> Vpc {
+fn named_vpc(given: Option<&pb::Vpc>, view: &Installation) -> Vpc {
     let region = given.map(pb::Vpc::vpc_region).filter(|region| !region.is_empty());
     let id = given.map(pb::Vpc::vpc_id).unwrap_or_default().to_owned();
     Vpc { region: region.map_or_else(|| view.scope().region.clone(), str::to_owned), id }
 }
 
-fn existing_vpc(given: Option<&pb::Vpc>, view: &State) -> Result<Vpc, ApiError> {
+fn existing_vpc(given: Option<&pb::Vpc>, view: &Installation) -> Result<Vpc, ApiError> {
     let named = named_vpc(given, view);
     let region = view.every_region().find(|region| region.scope().region == named.region);
     let is_created = region.is_some_and(|region| region.vpcs().get::<vpc::Vpc>(&named.id).is_some());

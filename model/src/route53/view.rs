@@ -5,12 +5,12 @@ use imbl::ordmap::DiffItem;
 
 use crate::ec2::subnet;
 use crate::route53::{Key, RecordSet, Tables, Zone, record};
-use crate::state::State;
+use crate::state::Installation;
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
-    /// Hosted zones. Only the deployment's own region has any.
+impl Installation {
+    /// Hosted zones.
     pub fn route53(&self) -> &Tables {
         &self.route53
     }

@@ -7,8 +7,9 @@ use super::{Action, Bucket, Command, Object, Setting, Tables, Upload, Write};
 use crate::apply::{APPLIED, Context, gone};
 use crate::command::Reply;
 use crate::core::wire::Wire;
+use crate::state::Installation;
 
-pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     let tables = &mut context.state.s3;
     tables.check(command)?;
     match &command.action {

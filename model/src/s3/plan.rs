@@ -9,12 +9,12 @@ use super::{Action, Bucket, Command, Upload};
 use crate::core::time::Timestamp;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::plan::Plan;
-use crate::state::State;
+use crate::state::Installation;
 
 const DAY_MS: i64 = 24 * 3_600 * 1_000;
 
 /// The deletions that are due.
-pub fn plan(view: &State, now: Timestamp) -> Plan {
+pub fn plan(view: &Installation, now: Timestamp) -> Plan {
     let commands = view.s3().buckets().flat_map(|(name, bucket)| {
         let actions = [abandoned(bucket, now), expired(bucket, now)].into_iter().flatten();
         actions

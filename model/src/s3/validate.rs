@@ -8,7 +8,7 @@ use super::limits::{KEY_BYTES, METADATA_BYTES, OBJECT_TAGS};
 use super::{Action, Command};
 use crate::core::error::{ApiError, Exception, S3Error};
 use crate::core::tag;
-use crate::state::State;
+use crate::state::Installation;
 
 pub mod bucket;
 pub mod list;
@@ -34,7 +34,7 @@ pub fn not_implemented(text: &str) -> ApiError {
 }
 
 /// The command for an action, if it would be applied now.
-fn command(bucket: &str, action: Action, view: &State) -> Result<crate::command::Command, ApiError> {
+fn command(bucket: &str, action: Action, view: &Installation) -> Result<crate::command::Command, ApiError> {
     let command = Command { bucket: bucket.to_owned(), action };
     view.s3().check(&command)?;
     Ok(crate::command::Command::S3(Box::new(command)))

@@ -3,7 +3,7 @@
 use berth_proto::ecs::v1 as ecs;
 
 use super::{Bucket, Object, Tables};
-use crate::state::State;
+use crate::state::Installation;
 
 /// An object that an ARN names.
 #[derive(Clone, Copy, Debug)]
@@ -18,22 +18,22 @@ pub struct Located<'a> {
     pub object: &'a Object,
 }
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
-    /// Buckets and objects. Only the deployment's own region has any.
+impl Installation {
+    /// Buckets and objects.
     pub fn s3(&self) -> &Tables {
         &self.s3
     }
 }
 
 /// The ARN of a bucket, or of an object if `path` is `BUCKET/KEY`.
-pub fn arn(path: &str, deployment: &State) -> String {
+pub fn arn(path: &str, deployment: &Installation) -> String {
     format!("arn:{}:s3:::{path}", deployment.scope().partition)
 }
 
 /// The object `arn:PARTITION:s3:::BUCKET/KEY`, if it exists.
-pub fn locate<'a>(arn: &'a str, deployment: &'a State) -> Option<Located<'a>> {
+pub fn locate<'a>(arn: &'a str, deployment: &'a Installation) -> Option<Located<'a>> {
     let (bucket_name, key) = arn.splitn(6, ':').nth(5)?.split_once('/')?;
     let bucket = deployment.s3.bucket(bucket_name).ok()?;
     Some(Located { bucket_name, key, bucket, object: bucket.object(key).ok()? })

@@ -62,7 +62,7 @@ fn endpoints_are_shown_without_their_secrets_and_compared_with_them() {
         assert_eq!(subscribe(&mut world, &topic, (protocol, endpoint), json!({})).unwrap(), arn);
         assert_eq!(world.state.sns.subscription(&arn).unwrap().endpoint, shown);
     }
-    assert_eq!(crate::host::view::sealed_values(&world.state).count(), rows.len());
+    assert_eq!(crate::host::view::sealed_values(&world.state, &world.state).count(), rows.len());
     for endpoint in
         [("https", "http://example.com"), ("sqs", "arn"), ("email", "a@example.com\r\nBcc: b@example.com")]
     {

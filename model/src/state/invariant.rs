@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Ended, State};
+use super::{Ended, Installation, State};
 use crate::core::id::InstanceId;
 use crate::ecs::cluster::ClusterStatus;
 use crate::ecs::container_instance::InstanceStatus;
@@ -15,12 +15,12 @@ use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 pub type Violation = String;
 
 /// Everything that does not hold.
-pub fn check(state: &State) -> Vec<Violation> {
+pub fn check(state: &Installation) -> Vec<Violation> {
     let mut violations = Vec::new();
-    check_index(state, &mut violations);
     check_regions(state, &mut violations);
     check_blocks(state, &mut violations);
     for region in state.every_region() {
+        check_index(region, &mut violations);
         check_instances(region, &mut violations);
         check_tasks(region, &mut violations);
         check_services(region, &mut violations);
@@ -33,8 +33,8 @@ pub fn check(state: &State) -> Vec<Violation> {
     violations
 }
 
-/// A region is one level deep, has nothing of the deployment's, and no instance that another has.
-fn check_regions(state: &State, violations: &mut Vec<Violation>) {
+/// A region has its own name, is not empty, and has no instance that another has.
+fn check_regions(state: &Installation, violations: &mut Vec<Violation>) {
     let mut instances: BTreeSet<InstanceId> = BTreeSet::new();
     for region in state.every_region() {
         for id in region.instances.keys().filter(|id| !instances.insert(**id)) {
@@ -43,15 +43,14 @@ fn check_regions(state: &State, violations: &mut Vec<Violation>) {
     }
     for (name, region) in &state.regions {
         let is_own = region.region.as_ref() == Some(name) && region.scope.region == name.as_str();
-        let is_plain = region.keys.is_empty() && region.regions.is_empty() && region.cluster_id.is_empty();
-        if !is_own || !is_plain || region.is_vacant() || region.revision > state.revision {
+        if !is_own || region.is_vacant() || region.revision > state.revision {
             violations.push(format!("region {name} is not what a region is"));
         }
     }
 }
 
 /// No address is in two blocks in use, over all regions.
-fn check_blocks(state: &State, violations: &mut Vec<Violation>) {
+fn check_blocks(state: &Installation, violations: &mut Vec<Violation>) {
     let mut blocks: Vec<_> = state.blocks_in_use().map(|(id, block)| (block, id)).collect();
     blocks.sort();
     for pair in blocks.windows(2) {

@@ -1,15 +1,53 @@
 //! Regions: each has tables of its own and sees nothing of the others'.
 //!
-//! The deployment's own region is the state itself, as it was before there were others; what is the deployment's rather
-//! than a region's (its identity, its access keys) is there and nowhere else. Every other region is a state within that
-//! one. It is there from the first command that puts something into it, and gone with the last thing in it.
+//! The home region always exists. Any other region exists from the first command that puts something into it until the
+//! last thing in it is gone.
 
 use std::sync::Arc;
 
-use super::{State, View};
+use super::{Installation, RegionView, State};
 use crate::command::Command;
 use crate::core::arn::{Scope, region_of};
 use crate::core::id::{InstanceId, Region, TaskId};
+
+// === impl Installation ===
+
+impl Installation {
+    /// The state of a region, `None` and its name being the deployment's own. One with nothing in it yet is empty.
+    pub fn in_region(&self, region: Option<&Region>) -> RegionView {
+        match region.filter(|region| !self.is_called(region)) {
+            None => Arc::clone(&self.home),
+            Some(region) => {
+                self.regions.get(region).cloned().unwrap_or_else(|| Arc::new(self.empty_region(region)))
+            }
+        }
+    }
+
+    /// Where something is that is referred to: in the region that an ARN names, otherwise at home.
+    pub fn where_is(&self, reference: &str, home: &RegionView) -> RegionView {
+        match region_of(reference)
+            .filter(|region| !region.is_empty() && !home.is_called(&Region::new(region)))
+        {
+            None => Arc::clone(home),
+            Some(region) => self.in_region(Some(&Region::new(region))),
+        }
+    }
+
+    /// The state of every region with something in it, the deployment's own first.
+    pub fn every_region(&self) -> impl Iterator<Item = &State> {
+        std::iter::once(&*self.home).chain(self.regions.values().map(AsRef::as_ref))
+    }
+
+    /// A task, in whichever region it is.
+    pub fn task_anywhere(&self, id: TaskId) -> Option<&Arc<crate::ecs::task::Task>> {
+        self.every_region().find_map(|state| state.task(id))
+    }
+
+    /// The state that has this instance.
+    pub fn region_of_instance(&self, id: InstanceId) -> Option<&State> {
+        self.every_region().find(|state| state.instances.contains_key(&id))
+    }
+}
 
 // === impl State ===
 
@@ -22,41 +60,6 @@ impl State {
     /// What this region's commands have to be in the log.
     pub fn addressed(&self, command: Command) -> Command {
         command.in_region(self.region.as_ref())
-    }
-
-    /// The state of a region, `None` and its name being the deployment's own. One with nothing in it yet is empty.
-    pub fn in_region(self: &Arc<Self>, region: Option<&Region>) -> View {
-        match region.filter(|region| !self.is_called(region)) {
-            None => Arc::clone(self),
-            Some(region) => {
-                self.regions.get(region).cloned().unwrap_or_else(|| Arc::new(self.empty_region(region)))
-            }
-        }
-    }
-
-    /// Where something is that is referred to: in the region that an ARN names, otherwise at home.
-    pub fn where_is(self: &Arc<Self>, reference: &str, home: &View) -> View {
-        match region_of(reference)
-            .filter(|region| !region.is_empty() && !home.is_called(&Region::new(region)))
-        {
-            None => Arc::clone(home),
-            Some(region) => self.in_region(Some(&Region::new(region))),
-        }
-    }
-
-    /// The state of every region with something in it, the deployment's own first.
-    pub fn every_region(&self) -> impl Iterator<Item = &Self> {
-        std::iter::once(self).chain(self.regions.values().map(AsRef::as_ref))
-    }
-
-    /// A task, in whichever region it is.
-    pub fn task_anywhere(&self, id: TaskId) -> Option<&Arc<crate::ecs::task::Task>> {
-        self.every_region().find_map(|state| state.task(id))
-    }
-
-    /// The state that has this instance.
-    pub fn region_of_instance(&self, id: InstanceId) -> Option<&Self> {
-        self.every_region().find(|state| state.instances.contains_key(&id))
     }
 
     /// Whether this is the name of the deployment's own region.
@@ -88,9 +91,6 @@ impl State {
             security_groups,
             log_groups,
             log_policies,
-            roles,
-            identity_providers,
-            iam,
             elb,
             gateways,
             certificates,
@@ -115,21 +115,11 @@ impl State {
             protections: _,
             ended_at: _,
             history: _,
-            // Not in a region.
+            // Not resources.
             revision: _,
-            newest: _,
-            cluster_id: _,
-            level: _,
-            access: _,
             restored_at: _,
             scope: _,
-            keys: _,
-            hosts: _,
-            s3: _,
-            route53: _,
-            private_ca: _,
             region: _,
-            regions: _,
             index: _,
         } = self;
         clusters.is_empty()
@@ -142,9 +132,6 @@ impl State {
             && security_groups.is_empty()
             && log_groups.is_empty()
             && log_policies.is_empty()
-            && roles.is_empty()
-            && identity_providers.is_empty()
-            && iam.is_empty()
             && elb.is_empty()
             && gateways.is_empty()
             && certificates.is_empty()

@@ -1,7 +1,15 @@
 //! The state as bytes: a version, then MessagePack with named members, so that a reader of another version can tell
 //! what it knows from what it does not.
+//!
+//! One map holds the fields of the home region and those of the installation. Its entry `regions` has a map for each other region.
 
-use super::State;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::{Installation, State};
 use crate::core::messagepack::{self, Malformed};
 
 /// Version of the layout. Raised only when an older reader would misread, not when a member is added.
@@ -27,15 +35,42 @@ pub enum DecodeError {
     Malformed(#[source] Malformed),
 }
 
-// === impl State ===
+/// Earlier versions used one type for regions and the installation, and cannot read a region without these fields.
+#[derive(Default, Serialize)]
+struct RequiredByEarlierVersions {
+    cluster_id: String,
+    keys: BTreeMap<String, ()>,
+}
 
-impl State {
+/// MessagePack's markers of a map with a length of 16 and of 32 bits. A shorter map has its length in the marker.
+const MAP_16: u8 = 0xde;
+const MAP_32: u8 = 0xdf;
+
+// === impl Installation ===
+
+impl Installation {
     /// The whole state as bytes. The same state gives the same bytes.
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let version = if self.regions.is_empty() { ONE_REGION } else { LAYOUT_VERSION };
         let mut bytes = vec![version];
-        let mut serializer = rmp_serde::Serializer::new(&mut bytes).with_struct_map();
-        serde::Serialize::serialize(self, &mut serializer).expect("writing into memory cannot fail");
+        write_map(&mut bytes, |bytes| {
+            let fields = write_fields(bytes, self) + write_fields(bytes, &self.home);
+            if self.regions.is_empty() {
+                return fields;
+            }
+            write(bytes, &"regions");
+            write_map(bytes, |bytes| {
+                for (name, region) in &self.regions {
+                    write(bytes, name);
+                    write_map(bytes, |bytes| {
+                        write_fields(bytes, &RequiredByEarlierVersions::default())
+                            + write_fields(bytes, region)
+                    });
+                }
+                u32::try_from(self.regions.len()).expect("the number of regions is limited")
+            });
+            fields + 1
+        });
         bytes
     }
 
@@ -45,8 +80,57 @@ impl State {
         if ![ONE_REGION, LAYOUT_VERSION].contains(version) {
             return Err(DecodeError::Version { found: *version });
         }
+        // Each pass skips the fields of the other. `serde(flatten)` would hold a second copy of everything in memory.
         let mut state: Self = messagepack::from_slice(body).map_err(DecodeError::Malformed)?;
-        state.rebuild_index();
+        state.home = Arc::new(messagepack::from_slice(body).map_err(DecodeError::Malformed)?);
+        state.change_regions(State::rebuild_index);
         Ok(state)
+    }
+
+    /// The size of its snapshot, to within a hundred bytes for each region. It reads the whole state, and copies none of it.
+    pub fn stored_bytes(&self) -> u64 {
+        let mut counter = Counter(0);
+        write(&mut counter, self);
+        self.every_region().for_each(|region| write(&mut counter, region));
+        counter.0
+    }
+}
+
+fn write(output: &mut impl io::Write, value: &impl Serialize) {
+    let mut serializer = rmp_serde::Serializer::new(output).with_struct_map();
+    value.serialize(&mut serializer).expect("writing into memory cannot fail");
+}
+
+/// Writes a map, whose entries `entries` writes and counts.
+fn write_map(bytes: &mut Vec<u8>, entries: impl FnOnce(&mut Vec<u8>) -> u32) {
+    bytes.push(MAP_32);
+    let length = bytes.len()..bytes.len() + size_of::<u32>();
+    bytes.resize(length.end, 0);
+    let count = entries(bytes);
+    bytes[length].copy_from_slice(&count.to_be_bytes());
+}
+
+/// Writes the fields of a struct without the header of their map, and returns their number.
+fn write_fields(bytes: &mut Vec<u8>, value: &impl Serialize) -> u32 {
+    let start = bytes.len();
+    write(bytes, value);
+    let (count, header) = match bytes[start] {
+        MAP_16 => (u16::from_be_bytes([bytes[start + 1], bytes[start + 2]]), 3),
+        marker => (u16::from(marker & 0x0f), 1),
+    };
+    bytes.drain(start..start + header);
+    count.into()
+}
+
+struct Counter(u64);
+
+impl io::Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -17,7 +17,7 @@ use crate::change::Change;
 use crate::core::id::{InstanceId, Region, Revision};
 use crate::ec2::network::{Addressing, Place};
 use crate::ecs::container_instance::InstanceStatus;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 mod groups;
 pub mod merge;
@@ -66,7 +66,7 @@ impl Fleet {
     }
 
     /// As it is in this state, which is that of all regions.
-    pub fn of(state: &State, addressing: Addressing) -> Self {
+    pub fn of(state: &Installation, addressing: Addressing) -> Self {
         let mut fleet = Self { revision: state.revision(), ..Self::new(addressing) };
         for region in state.every_region() {
             for instance in region.instances() {
@@ -119,7 +119,7 @@ impl Fleet {
     }
 
     /// Begins anew with this state, which is that of all regions. Whether anything is other than before.
-    pub fn renew(&mut self, state: &State) -> bool {
+    pub fn renew(&mut self, state: &Installation) -> bool {
         let fleet = Self::of(state, self.addressing);
         let is_other = !fleet.is_same(self);
         *self = fleet;

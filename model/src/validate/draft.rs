@@ -1,6 +1,7 @@
 //! Changes that build on each other: each is decided by a state that has those before, and all are carried out in one entry of the log.
 
 use super::{Accepted, Admission, Decided};
+use crate::apply::Shared;
 use crate::command::{Command, Rejection};
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
@@ -11,6 +12,7 @@ pub(crate) struct Draft {
     view: State,
     commands: Vec<Command>,
     now: Timestamp,
+    shared: Shared,
 }
 
 // === impl Draft ===
@@ -18,7 +20,8 @@ pub(crate) struct Draft {
 impl Draft {
     /// Nothing yet.
     pub(crate) fn new(view: &State, admission: &Admission) -> Self {
-        Self { view: view.clone(), commands: Vec::new(), now: admission.now }
+        let shared = Shared::of(&admission.installation, view.region());
+        Self { view: view.clone(), commands: Vec::new(), now: admission.now, shared }
     }
 
     /// The state with everything in it that was decided.
@@ -56,7 +59,7 @@ impl Draft {
             return commands.into_iter().try_for_each(|command| self.add(command));
         }
         let revision = self.view.revision() + 1;
-        let applied = self.view.apply_here(revision, self.now, &command);
+        let applied = self.view.apply_here(revision, self.now, self.shared, &command);
         self.commands.push(command);
         match applied.reply {
             Ok(_) => Ok(()),

@@ -21,7 +21,7 @@ use berth_model::ecs::resource::{Capacity, Requirements};
 use berth_model::ecs::service::{Deployment, DeploymentBounds, Service, ServiceStatus};
 use berth_model::ecs::task::{DesiredStatus, Health, Observed, Owner, Scheduling, Task, TaskStatus};
 use berth_model::ecs::task_definition::{ContainerFacts, Facts, TaskDefinition, TaskDefinitionStatus};
-use berth_model::state::State;
+use berth_model::state::Installation;
 
 /// The cluster that everything is in.
 pub(crate) const CLUSTER: &str = "default";
@@ -170,7 +170,7 @@ pub(crate) fn seen(version: u64, last_status: TaskStatus, at: Timestamp) -> Obse
 /// A state, its revision and its clock.
 #[derive(Clone)]
 pub(crate) struct Machine {
-    pub(crate) state: State,
+    pub(crate) state: Installation,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
     /// What was applied, if it is to be kept.
@@ -182,7 +182,7 @@ pub(crate) struct Machine {
 impl Machine {
     /// A state with the cluster in it.
     pub(crate) fn new() -> Self {
-        let mut machine = Self { state: State::default(), revision: 0, now: START, log: None };
+        let mut machine = Self { state: Installation::default(), revision: 0, now: START, log: None };
         machine.must(Command::CreateCluster(cluster()));
         machine
     }

@@ -1,14 +1,17 @@
 //! The log as older builds wrote it: every recording in `recorded/` is read and replayed by this build.
 //!
 //! Members of stored types may be added and never renamed or removed, which no compiler checks. So each recording must be
-//! read without a member that nothing takes, and its replay must be a state that holds.
-//! `BERTH_RECORD=3 cargo test --workspace --test sim recorded` writes `recorded/3.log` with the types as they are now: do
-//! that when they have grown, and keep the older ones.
+//! read without a member that nothing takes, and its replay must end in the state whose digest is in `NAME.digest`.
+//! Another digest means that `apply` does something else with old entries, which needs a feature level instead.
+//!
+//! `BERTH_RECORD=19 cargo test --workspace --test sim recorded` writes `recorded/19.log` with the types as they are now, and
+//! the digest of every recording that has none: do that when they have grown, and keep the older ones. The controller's test of
+//! generated requests records the commands of the other services.
 
 use std::path::{Path, PathBuf};
 
 use berth_model::command::{Command, Envelope};
-use berth_model::state::{State, invariant};
+use berth_model::state::{Installation, invariant};
 
 use crate::fixture::{START, cluster};
 use crate::world::World;
@@ -58,18 +61,29 @@ fn recorded_logs_of_older_builds_are_replayed() {
     }
     let recordings = std::fs::read_dir(folder()).unwrap().map(|file| file.unwrap().path());
     let mut count = 0;
-    for path in recordings {
+    for path in recordings.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
         count += 1;
         let (entries, unknown) = read(&std::fs::read(&path).unwrap());
         assert!(unknown.is_empty(), "{}: nothing takes {unknown:?}", path.display());
-        let mut state = State::default();
-        let mut applied = 0;
+        let mut state = Installation::default();
         for (revision, entry) in (1..).zip(&entries) {
-            applied += usize::from(state.apply(revision, entry).reply.is_ok());
+            state.apply(revision, entry);
             let violations = invariant::check(&state);
             assert!(violations.is_empty(), "{} at {revision}: {violations:?}", path.display());
         }
-        assert!(applied > entries.len() / 2, "{}: only {applied} of {} apply", path.display(), entries.len());
+        let (digest, file) = (
+            format!(
+                "{:032x}
+",
+                state.digest()
+            ),
+            path.with_extension("digest"),
+        );
+        if std::env::var_os("BERTH_RECORD").is_some() && !file.exists() {
+            std::fs::write(&file, &digest).unwrap();
+        }
+        let recorded = std::fs::read_to_string(&file).expect("every recording has a digest");
+        assert_eq!(digest, recorded, "{} is replayed to another state", path.display());
         assert!(state.tasks().count() > 0, "{}", path.display());
     }
     assert!(count > 0, "there are no recordings");
@@ -78,10 +92,9 @@ fn recorded_logs_of_older_builds_are_replayed() {
 #[test]
 fn a_member_that_nothing_takes_is_found() {
     let entry = Envelope { command: Command::CreateCluster(cluster()), issued_at: START, traceparent: None };
-    let mut bytes = rmp_serde::to_vec_named(&entry).unwrap();
-    let name = b"issued_at";
-    let at = bytes.windows(name.len()).position(|window| window == name).unwrap();
-    bytes[at + name.len() - 1] = b'_';
-    let unknown = std::panic::catch_unwind(|| read(&bytes).1);
-    assert!(unknown.is_err() || unknown.is_ok_and(|unknown| unknown == ["issued_a_"]));
+    // The envelope is a map of three entries. It gets a fourth, as if a later build had stopped reading that.
+    let mut bytes = entry.encode();
+    bytes[0] += 1;
+    bytes.extend([rmp_serde::to_vec("removed").unwrap(), rmp_serde::to_vec(&1).unwrap()].concat());
+    assert_eq!(read(&bytes), (vec![entry], vec!["removed".to_owned()]));
 }

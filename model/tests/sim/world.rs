@@ -15,7 +15,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::ecs;
 use berth_model::ecs::service::ServiceStatus;
 use berth_model::plan::{Plan, Policy};
-use berth_model::state::State;
+use berth_model::state::Installation;
 
 use crate::agent::{Agent, Fate};
 use crate::fixture::{CLUSTER, Dice, Machine, START};
@@ -32,7 +32,7 @@ const RECOVERY: Duration = Duration::from_secs(240);
 
 pub(crate) struct World {
     pub(crate) dice: Dice,
-    pub(crate) state: State,
+    pub(crate) state: Installation,
     pub(crate) revision: u64,
     /// The last one that the oracle has looked at.
     pub(crate) checked: Option<u64>,

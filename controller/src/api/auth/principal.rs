@@ -8,7 +8,7 @@ use berth_model::core::arn::Scope;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 use berth_process::net::Encrypted;
 use http::Extensions;
 use serde::{Deserialize, Serialize};
@@ -92,7 +92,7 @@ impl Principal {
     }
 
     /// The holder of a key in the state.
-    pub(super) fn of_stored(key: &AccessKey, view: &State) -> Self {
+    pub(super) fn of_stored(key: &AccessKey, view: &Installation) -> Self {
         let user = key.user.as_deref().and_then(|name| view.user(name));
         let user = user.map(|user| view.user_arn(user).into());
         Self { user, is_stored: true, ..Self::of_key(key.id.as_str(), key.role) }
@@ -131,7 +131,7 @@ impl Principal {
     }
 
     /// Fails if its key is deleted or inactive in `view`, which may be newer than the state that authenticated it.
-    pub(crate) fn check_not_revoked(&self, view: &State) -> Result<(), Error> {
+    pub(crate) fn check_not_revoked(&self, view: &Installation) -> Result<(), Error> {
         let is_active = |key: &AccessKey| key.status == KeyStatus::Active;
         if self.is_stored && !view.access_key(&self.access_key_id).is_some_and(is_active) {
             return Err(Unauthenticated::UnknownKey(self.access_key_id.to_string()).into());
@@ -176,7 +176,11 @@ impl Principal {
 }
 
 /// The key with this id, if it is active and has not expired.
-pub(super) fn usable_key<'a>(id: &str, view: &'a State, now: Timestamp) -> Result<&'a AccessKey, Error> {
+pub(super) fn usable_key<'a>(
+    id: &str,
+    view: &'a Installation,
+    now: Timestamp,
+) -> Result<&'a AccessKey, Error> {
     let key = view.access_key(id).filter(|key| key.is_usable(now));
     key.ok_or_else(|| Unauthenticated::UnknownKey(id.to_owned()).into())
 }

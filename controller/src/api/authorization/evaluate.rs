@@ -15,7 +15,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::iam;
 use berth_model::iam::access_key::Role;
 use berth_model::iam::policy::{self, Attached, Caller, Context, Decision, Document, Policies, Request};
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 
 use super::needs::{Need, Needs, Rule};
 use super::resources::{self, CLUSTER};
@@ -48,7 +48,7 @@ static EVERYTHING: LazyLock<Document> = LazyLock::new(|| {
 
 /// A user, a role session or an administrator, with everything that decides about its calls.
 pub(super) struct Identity<'a> {
-    pub(super) deployment: &'a State,
+    pub(super) deployment: &'a Installation,
     pub(super) arn: String,
     /// If it is a role session.
     pub(super) role_arn: Option<String>,
@@ -89,7 +89,7 @@ pub(super) fn evaluate(mut needs: Needs<'_>, now: Timestamp) -> Vec<Checked> {
 }
 
 /// Whether the principal can do everything: an administrator's key, or a session with the default rights.
-pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &State) -> bool {
+pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &Installation) -> bool {
     principal.role == Role::Admin
         || principal.assumed().is_some_and(|assumed| {
             !assumed.is_restricted
@@ -99,7 +99,12 @@ pub(crate) fn has_administrator_rights(principal: &Principal, deployment: &State
 }
 
 /// Whether the trust policy of a role lets a service assume it for the resource `source_arn`.
-pub(crate) fn trusts_service(role: &iam::Role, service: &str, source_arn: &str, deployment: &State) -> bool {
+pub(crate) fn trusts_service(
+    role: &iam::Role,
+    service: &str,
+    source_arn: &str,
+    deployment: &Installation,
+) -> bool {
     let mut context = Context::default();
     context.set("aws:SourceArn", source_arn);
     context.set("aws:SourceAccount", deployment.scope().account.as_str());
@@ -180,7 +185,7 @@ impl<'a> Identity<'a> {
     }
 
     /// A session of the role with this name.
-    pub(super) fn of_role(name: &str, session: &str, deployment: &'a State) -> Self {
+    pub(super) fn of_role(name: &str, session: &str, deployment: &'a Installation) -> Self {
         let scope = deployment.scope();
         let arn = format!("arn:{}:sts::{}:assumed-role/{name}/{session}", scope.partition, scope.account);
         let role = deployment.role(name);
@@ -194,7 +199,7 @@ impl<'a> Identity<'a> {
         }
     }
 
-    fn new(arn: String, deployment: &'a State) -> Self {
+    fn new(arn: String, deployment: &'a Installation) -> Self {
         Self {
             deployment,
             arn,

@@ -7,7 +7,7 @@ use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
 use berth_model::secretsmanager::validate::reference::Source;
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
@@ -18,13 +18,13 @@ use crate::api::audit::record::{CallRecord, Checked, Verdict};
 pub(crate) struct ExecutionRole<'a> {
     name: &'a str,
     identity: Identity<'a>,
-    home: &'a View,
+    home: &'a RegionView,
     deployment: &'a View,
     record: Option<&'a CallRecord>,
 }
 
 /// Names a source in the audit event of a task that has no execution role.
-pub(crate) fn note_unchecked(source: &Source<'_>, home: &View, deployment: &View, record: &CallRecord) {
+pub(crate) fn note_unchecked(source: &Source<'_>, home: &RegionView, deployment: &View, record: &CallRecord) {
     let (action, resource) = read_of(source, home, deployment);
     let (action, resource) = (action.to_owned(), resource.arn);
     record.note(Checked { action, resource, verdict: Verdict::Allowed, reason: String::new() });
@@ -37,7 +37,7 @@ impl<'a> ExecutionRole<'a> {
     pub(crate) fn new(
         role: &'a str,
         task: &Task,
-        (home, deployment): (&'a View, &'a View),
+        (home, deployment): (&'a RegionView, &'a View),
         now: Timestamp,
         record: Option<&'a CallRecord>,
     ) -> Self {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_model::access::role_name;
 use berth_model::iam::policy::Document;
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 
 use super::resources;
 use crate::api::auth::Principal;
@@ -13,7 +13,7 @@ use crate::limits::AUTHORIZATION_CHECKS;
 /// Collects the needs of a request while its declaration runs.
 pub(crate) struct Needs<'a> {
     /// The state of the request's region.
-    pub(crate) view: &'a View,
+    pub(crate) view: &'a RegionView,
     /// The state of the deployment, which has IAM and the access keys.
     pub(crate) deployment: &'a View,
     pub(crate) principal: &'a Principal,
@@ -67,7 +67,7 @@ pub(super) enum Rule {
 impl<'a> Needs<'a> {
     pub(super) fn new(
         action: &'a str,
-        view: &'a View,
+        view: &'a RegionView,
         deployment: &'a View,
         principal: &'a Principal,
         granted_by: Option<&'a str>,

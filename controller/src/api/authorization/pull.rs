@@ -11,7 +11,7 @@ use berth_model::core::id::ClusterName;
 use berth_model::core::time::Timestamp;
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::iam::policy::{Attached, Context, Document, Policies};
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 
 use super::evaluate::{Identity, denial};
 use super::needs::{Need, Rule};
@@ -39,7 +39,7 @@ pub(crate) struct Puller<'a> {
     pub(crate) session: &'a str,
     pub(crate) instance: &'a ContainerInstance,
     /// The state of the instance's region.
-    pub(crate) home: &'a View,
+    pub(crate) home: &'a RegionView,
     pub(crate) deployment: &'a View,
 }
 

@@ -12,7 +12,7 @@ use berth_model::ecs::view::name;
 use berth_model::s3::view as s3;
 use berth_model::secretsmanager::validate as secrets;
 use berth_model::ssm::validate::parameter as parameters;
-use berth_model::state::State;
+use berth_model::state::{Installation, State};
 use berth_proto::ecs::v1 as ecs;
 
 use super::{Needs, Resource};
@@ -27,7 +27,7 @@ pub(crate) fn arn(service: &str, resource: impl std::fmt::Display, view: &State)
 }
 
 /// An S3 bucket, with its policy.
-pub(crate) fn bucket(name: &str, deployment: &State) -> Resource {
+pub(crate) fn bucket(name: &str, deployment: &Installation) -> Resource {
     let account = deployment.scope().account.as_str();
     let resource = Resource::new(s3::arn(name, deployment)).key("s3:ResourceAccount", account);
     let Ok(found) = deployment.s3().bucket(name) else { return resource };
@@ -35,7 +35,7 @@ pub(crate) fn bucket(name: &str, deployment: &State) -> Resource {
 }
 
 /// An S3 object, with the policy of its bucket.
-pub(crate) fn object(bucket_name: &str, key: &str, deployment: &State) -> Resource {
+pub(crate) fn object(bucket_name: &str, key: &str, deployment: &Installation) -> Resource {
     Resource { arn: s3::arn(&format!("{bucket_name}/{key}"), deployment), ..bucket(bucket_name, deployment) }
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn any_revision(family: &str, view: &State) -> Resource {
 }
 
 /// The role that a name or an ARN means.
-pub(crate) fn role(reference: &str, deployment: &State) -> Resource {
+pub(crate) fn role(reference: &str, deployment: &Installation) -> Resource {
     let name = role_name(reference);
     match deployment.role(name) {
         Some(role) => Resource::new(deployment.role_arn(role)).tags(&role.tags),

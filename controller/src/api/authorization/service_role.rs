@@ -2,7 +2,7 @@
 
 use berth_model::access::role_name;
 use berth_model::core::time::Timestamp;
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 
 use super::Resource;
 use super::evaluate::{Identity, denial};
@@ -14,7 +14,7 @@ pub(crate) fn check(
     role_arn: &str,
     action: &str,
     resource: Resource,
-    home: &View,
+    home: &RegionView,
     deployment: &View,
     now: Timestamp,
 ) -> Result<(), String> {

@@ -9,7 +9,7 @@ use berth_model::ecs::view::name;
 use berth_model::iam::access_key::Role;
 use berth_model::s3;
 use berth_model::secretsmanager::validate::reference::Source;
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 use berth_proto::ecs::v1 as ecs;
 
 use super::needs::Rule;
@@ -111,7 +111,7 @@ fn reaches_host(container: &ecs::ContainerDefinition) -> bool {
 }
 
 /// The action and the resource by which a source is read, as on ECS.
-pub(super) fn read_of(source: &Source<'_>, home: &View, deployment: &View) -> (&'static str, Resource) {
+pub(super) fn read_of(source: &Source<'_>, home: &RegionView, deployment: &View) -> (&'static str, Resource) {
     match source {
         Source::Secret(id) => {
             ("secretsmanager:GetSecretValue", resources::secret(id, &deployment.where_is(id, home)))

@@ -37,7 +37,7 @@ pub(super) async fn start_with<L: Log>(
     setup: Setup,
     place: Place,
     log: L,
-    (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_model::state::State)>),
+    (snapshots, newest): (SnapshotStore, Option<(SnapshotMeta, berth_model::state::Installation)>),
 ) -> Result<Consensus, StartError> {
     let Setup { address, config, clock, entropy, peer_key, origin, shutdown, .. } = setup;
     let Place { id, peers, generation, joining, disk } = place;

@@ -5,7 +5,7 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use berth_model::state::State;
+use berth_model::state::Installation;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -36,7 +36,9 @@ const TEMPORARY_EXTENSION: &str = "tmp";
 
 impl Directory {
     /// Opens or creates the directory below `data_dir`, and reads the newest good snapshot.
-    pub(super) fn open(data_dir: &Path) -> Result<(Self, Option<(SnapshotMeta, State)>), SnapshotError> {
+    pub(super) fn open(
+        data_dir: &Path,
+    ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {
         let path = data_dir.join(DIR);
         fs::create_dir_all(&path)
             .and_then(|()| sync_dir(data_dir))
@@ -83,7 +85,7 @@ impl Directory {
         &self,
         mut file: File,
         temporary: Option<Temporary>,
-    ) -> Result<(SnapshotMeta, State), SnapshotError> {
+    ) -> Result<(SnapshotMeta, Installation), SnapshotError> {
         let mut bytes = Vec::new();
         file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map_err(SnapshotError::io("read"))?;
         let (meta, state) = decode(&bytes)?;

@@ -15,8 +15,8 @@ fn meta(index: u64) -> SnapshotMeta {
     SnapshotMeta { last_log_id, snapshot_id: index.to_string(), ..SnapshotMeta::default() }
 }
 
-fn state(index: u64) -> State {
-    let mut state = State::default();
+fn state(index: u64) -> Installation {
+    let mut state = Installation::default();
     state.skip(index);
     state
 }

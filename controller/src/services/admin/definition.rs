@@ -18,15 +18,15 @@ pub(crate) static SERVICE: Definition = Definition {
 
 request_scope! {
     global:
+    CreateAccessKeyRequest,
+    UpdateAccessKeyRequest,
+    DeleteAccessKeyRequest,
     DescribeAccessModeRequest,
     UpdateAccessModeRequest,
 }
 
 request_scope! {
     region:
-    CreateAccessKeyRequest,
-    UpdateAccessKeyRequest,
-    DeleteAccessKeyRequest,
     WhoAmIRequest,
     CreateSecurityGroupRequest,
     ChangeSecurityGroupRequest,

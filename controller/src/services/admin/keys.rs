@@ -4,7 +4,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
 use berth_model::iam::preset::Preset;
 use berth_model::iam::validate::access_key::{self as validate, Wanted};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_process::identity;
 use berth_proto::admin::v1 as pb;
 use tonic::{Request, Response};
@@ -28,7 +28,7 @@ pub(super) async fn create(
     let region = Chosen::of(request.extensions()).map(ToString::to_string);
     handlers
         .change(
-            of_deployment(request),
+            request,
             |request, view, admission| {
                 let region = region.as_deref().unwrap_or(&view.scope().region);
                 validate::create(request, &wanted, region, view, admission)
@@ -44,7 +44,7 @@ pub(super) async fn create(
 }
 
 pub(super) async fn list(handlers: &Handlers) -> Answer<pb::ListAccessKeysResponse> {
-    let view = handlers.shared().linearized_view(None).await?;
+    let view = handlers.shared().installation().await?;
     let access_keys = view.access_keys().map(|key| render(key, &view)).collect();
     Ok(Response::new(pb::ListAccessKeysResponse { access_keys }))
 }
@@ -56,7 +56,7 @@ pub(super) async fn update(
     let status = if request.get_ref().enabled { KeyStatus::Active } else { KeyStatus::Disabled };
     handlers
         .change(
-            of_deployment(request),
+            request,
             |request, view, _| validate::set_status(&request.access_key_id, status, view),
             |id, view| {
                 let access_key = Some(render(view.access_key(&id).ok_or(GONE)?, view));
@@ -72,7 +72,7 @@ pub(super) async fn delete(
 ) -> Answer<pb::DeleteAccessKeyResponse> {
     handlers
         .change(
-            of_deployment(request),
+            request,
             |request, view, _| validate::delete(&request.access_key_id, view),
             |(), _| Ok(pb::DeleteAccessKeyResponse {}),
         )
@@ -85,7 +85,7 @@ pub(super) async fn caller(
 ) -> Answer<pb::WhoAmIResponse> {
     let principal = request.extensions().get::<Principal>();
     let principal = principal.ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
-    let view = handlers.shared().linearized_view(None).await?;
+    let view = handlers.shared().installation().await?;
     let arn = principal.arn(view.scope());
     let key = view.access_key(&principal.access_key_id);
     let role = arn.split_once(":assumed-role/").and_then(|(_, session)| session.split('/').next());
@@ -105,13 +105,7 @@ pub(super) async fn caller(
     }))
 }
 
-/// Keys are the deployment's, whatever region a call is in.
-fn of_deployment<Q>(mut request: Request<Q>) -> Request<Q> {
-    request.extensions_mut().remove::<Chosen>();
-    request
-}
-
-fn render(key: &AccessKey, view: &State) -> pb::AccessKey {
+fn render(key: &AccessKey, view: &Installation) -> pb::AccessKey {
     let user = key.user.as_deref().and_then(|name| view.user(name));
     let preset = user.and_then(|user| Preset::of(user, view.scope()));
     let role = match key.role {

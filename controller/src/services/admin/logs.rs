@@ -38,7 +38,7 @@ pub(super) async fn read(
         let ago_ms = i64::from(seconds) * 1_000;
         Timestamp::from_unix_ms(shared.now().unix_ms().saturating_sub(ago_ms))
     });
-    let whole = shared.linearized_view(None).await?;
+    let whole = shared.installation().await?;
     let definition = view.task_definition(&task.definition);
     let containers = definition.iter().flat_map(|definition| &definition.definition.container_definitions);
     let wanted: Vec<_> =

@@ -7,7 +7,7 @@ use berth_model::cloudformation::view::invalid;
 use berth_model::cloudformation::{Definition, PlannedChange, Stack};
 use berth_model::core::error::{ApiError, Exception, StackError};
 use berth_model::core::tag;
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_proto::cloudformation::v1 as pb;
 use berth_stack::blueprint::{Blueprint, Inputs, Lookup, Scope};
 use berth_stack::template::{Argument, PatternBudget, Template};
@@ -39,7 +39,7 @@ pub(super) struct Subject {
     pub(super) scope: Scope,
     pub(super) key: DataKey,
     pub(super) account: Account,
-    pub(super) view: View,
+    pub(super) view: RegionView,
 }
 
 /// A definition, and what it would do.

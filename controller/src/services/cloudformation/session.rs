@@ -10,7 +10,7 @@ use berth_model::cloudformation::{
 use berth_model::core::arn::uuid;
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::id::Region;
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State};
 use berth_proto::cloudformation::v1 as pb;
 use tonic::Request;
 
@@ -144,7 +144,7 @@ impl Session {
         Ok(Self { shared: Arc::clone(handlers.shared()), client, caller, region })
     }
 
-    pub(super) async fn view(&self) -> Result<View, Error> {
+    pub(super) async fn view(&self) -> Result<RegionView, Error> {
         self.shared.linearized_view(self.region.as_ref()).await
     }
 
@@ -190,7 +190,7 @@ impl Session {
         &self,
         stack: &Arc<Stack>,
         role: Option<&str>,
-        view: &View,
+        view: &RegionView,
     ) -> Result<(Subject, Origin), ApiError> {
         let subject = Subject {
             stack: Some(Arc::clone(stack)),
@@ -208,7 +208,7 @@ impl Session {
         name: &str,
         ancestors: Vec<String>,
         role: Option<&str>,
-        view: &View,
+        view: &RegionView,
     ) -> Result<(Subject, Origin), ApiError> {
         check_name("StackName", name)?;
         let (id, (key, sealed_key)) =

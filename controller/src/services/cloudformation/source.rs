@@ -36,7 +36,7 @@ pub(super) async fn text(shared: &Shared, body: &str, url: &str) -> Result<Strin
     if url.is_empty() {
         return Ok(body.to_owned());
     }
-    let ((bucket, key), deployment) = (location(url)?, shared.linearized_view(None).await?);
+    let ((bucket, key), deployment) = (location(url)?, shared.installation().await?);
     let arn = arn(&format!("{bucket}/{key}"), &deployment);
     let missing = || {
         invalid(format!(

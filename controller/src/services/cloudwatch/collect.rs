@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 use berth_proto::peer::v1 as peer;
 use berth_proto::traffic::v1 as traffic;
 use futures::future::join_all;
@@ -131,7 +131,7 @@ impl Seen {
     pub(crate) fn end(
         &mut self,
         now: u32,
-        view: &State,
+        view: &Installation,
         reports: &[traffic::Report],
     ) -> Option<Vec<peer::MetricPoint>> {
         if now == self.current.number {
@@ -155,7 +155,7 @@ impl Seen {
         Some(points.all)
     }
 
-    pub(crate) fn look(&mut self, view: &State, samples: &Samples, reports: &[traffic::Report]) {
+    pub(crate) fn look(&mut self, view: &Installation, samples: &Samples, reports: &[traffic::Report]) {
         self.counted.meet(reports);
         self.invocations.meet(view);
         view.every_region().for_each(|region| self.current.look(region, samples));

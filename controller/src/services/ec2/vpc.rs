@@ -174,7 +174,7 @@ impl Handlers {
     }
 
     /// As [`Self::read`], with the resources of the default VPC.
-    pub(super) async fn read_vpc<Q: InCluster, A>(
+    pub(super) async fn read_vpc<Q: InCluster<Scope = State>, A>(
         &self,
         request: Request<Q>,
         answer: impl FnOnce(&Q, &Catalog<'_>) -> Result<A, ApiError>,
@@ -183,7 +183,7 @@ impl Handlers {
     }
 
     /// As [`Self::decide`], with the resources of the default VPC.
-    pub(super) async fn edit_vpc<Q: InCluster, T: Send, A>(
+    pub(super) async fn edit_vpc<Q: InCluster<Scope = State>, T: Send, A>(
         &self,
         request: Request<Q>,
         validate: fn(&Q, &Catalog<'_>, &mut Admission) -> Decided<T>,

@@ -6,7 +6,7 @@ use berth_model::core::digest::{Algorithm, Digest};
 use berth_model::core::error::{ApiError, EcrError, Exception};
 use berth_model::ecr::validate::layer;
 use berth_model::ecr::{self, Reference, view};
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use ring::digest::{SHA256, SHA512};
@@ -158,12 +158,16 @@ impl Content {
     }
 
     /// The current state of a region.
-    pub(super) async fn view(&self, region: &Chosen) -> Result<View, Error> {
+    pub(super) async fn view(&self, region: &Chosen) -> Result<RegionView, Error> {
         self.0.linearized_view(region.0.as_ref()).await
     }
 
     /// Proposes a command in the region of `view`, and returns that region's state with the change.
-    pub(super) async fn propose(&self, view: &View, command: ecr::Command) -> Result<View, Error> {
+    pub(super) async fn propose(
+        &self,
+        view: &RegionView,
+        command: ecr::Command,
+    ) -> Result<RegionView, Error> {
         let (revision, _) = self.0.parts.consensus.propose(view.addressed(command.into())).await?;
         Ok(self.0.caught_up(revision).await?.in_region(view.region()))
     }

@@ -6,7 +6,7 @@ use berth_model::ecr::limits::{BATCH, MANIFEST_BYTES};
 use berth_model::ecr::manifest::Manifest;
 use berth_model::ecr::validate::{self, image};
 use berth_model::ecr::{Command, PutImage, name, view};
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State};
 use berth_proto::ecr::v1 as pb;
 use tonic::{Request, Response};
 
@@ -105,7 +105,7 @@ fn admit(request: &pb::PutImageRequest, view: &State) -> Result<(PutImage, bool)
 
 async fn get_one(
     content: &Content,
-    view: View,
+    view: RegionView,
     name: &str,
     id: &pb::ImageIdentifier,
 ) -> Result<Result<pb::Image, pb::ImageFailure>, Error> {

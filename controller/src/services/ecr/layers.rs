@@ -5,7 +5,7 @@ use berth_model::core::error::{ApiError, EcrError};
 use berth_model::ecr::limits::PART_BYTES;
 use berth_model::ecr::validate::{self, layer};
 use berth_model::ecr::{Command, name, view};
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_proto::ecr::v1 as pb;
 use tonic::{Request, Response};
 
@@ -138,7 +138,7 @@ async fn owner(
     region: &Chosen,
     registry_id: &str,
     name: &str,
-) -> Result<(View, String), Error> {
+) -> Result<(RegionView, String), Error> {
     let view = content.view(region).await?;
     let arn = view::arn(&validate::find(registry_id, name, &view)?.name, &view);
     Ok((view, arn))
@@ -147,7 +147,7 @@ async fn owner(
 /// Returns false if the other repository does not have the layer.
 async fn mount(
     content: &Content,
-    view: &View,
+    view: &RegionView,
     request: &pb::InitiateLayerUploadRequest,
 ) -> Result<bool, Error> {
     let source = || {

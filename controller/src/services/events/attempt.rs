@@ -13,7 +13,7 @@ use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem};
 use berth_model::events::target::{Destination, Retry};
 use berth_model::events::{Command, view};
 use berth_model::logs::{self, Position};
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 use berth_proto::peer::v1 as peer;
 use futures::FutureExt as _;
 use serde_json::Value;
@@ -43,7 +43,7 @@ struct Call<'a> {
     source_arn: String,
     deployment: View,
     /// The region of the target.
-    there: View,
+    there: RegionView,
 }
 
 /// Why an attempt failed.

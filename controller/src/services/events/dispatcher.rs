@@ -10,7 +10,7 @@ use std::time::Duration;
 use berth_model::core::time::Timestamp;
 use berth_model::events::outbox::{Attempt, Delivery, Origin, Problem, Queue, Slot};
 use berth_model::events::{Command, Settled, view};
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State, View};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::task::JoinSet;
@@ -95,7 +95,7 @@ impl Worker for Dispatcher {
 }
 
 impl Dispatcher {
-    fn state(&self, at: &At<Key>) -> View {
+    fn state(&self, at: &At<Key>) -> RegionView {
         self.job.feed.view().in_region(at.region.as_ref())
     }
 

@@ -37,7 +37,7 @@ impl NewToken {
         let token = format!("{}.{}", key.access_key_id, key.secret_access_key);
         let members = shared.parts.membership.controllers().await?;
         let controllers = members.into_iter().map(|member| member.address).collect();
-        let generation = shared.linearized_view(None).await?.hosts().key_generation;
+        let generation = shared.installation().await?.hosts().key_generation;
         let ca = &shared.authenticator.keyring().identity().active(generation).authority.certificate_pem;
         let ca_pin = Pin::of(ca).map_err(|_| Error::Vanished("the CA certificate"))?.to_string();
         Ok(Self { hashed: hash(&token), token, controllers, ca_pin })
@@ -49,7 +49,7 @@ impl HostCredentials for Handlers {
         let (shared, request) = (self.shared(), request.into_inner());
         let id =
             format!("{ID_PREFIX}{}", hex(&digest(&SHA256, &request.agent_public_key).as_ref()[..ID_BYTES]));
-        let mut view = shared.linearized_view(None).await?;
+        let mut view = shared.installation().await?;
         let join = validate::join(&request, (&id, &hash(&request.token)), &view, shared.now());
         if let Some(join) = join.map_err(Error::from)? {
             view = commit(shared, join).await?;
@@ -74,7 +74,7 @@ impl HostCredentials for Handlers {
         let (now, renewal) = (shared.now(), shared.parts.host_key_renewal);
         let (host, mut view) = (parse_key_id(&principal.access_key_id), shared.parts.consensus.view());
         if let Some(host) = host.filter(|_| !new_key.is_empty()) {
-            view = shared.linearized_view(None).await?;
+            view = shared.installation().await?;
             let bearer = token::bearer(request.metadata()).unwrap_or_default();
             let is_signed_by = |key: &[u8]| token::verify_host(bearer, key, now.unix_ms()).is_ok();
             let renew = validate::renew(host, new_key, is_signed_by, (&view, now.minus(renewal)));

@@ -3,10 +3,10 @@
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::host::{Host, JoinToken};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::host::v1 as pb;
 
-pub(super) fn token(token: &JoinToken, view: &State, now: Timestamp) -> pb::JoinToken {
+pub(super) fn token(token: &JoinToken, view: &Installation, now: Timestamp) -> pb::JoinToken {
     let status = match (token.uses >= token.max_uses, now >= token.expires_at) {
         (true, _) => "USED",
         (false, true) => "EXPIRED",
@@ -26,7 +26,7 @@ pub(super) fn token(token: &JoinToken, view: &State, now: Timestamp) -> pb::Join
     }
 }
 
-pub(super) fn host(host: &Host, view: &State) -> pb::Host {
+pub(super) fn host(host: &Host, view: &Installation) -> pb::Host {
     let instance = host.instance.and_then(|id| view.instance_anywhere(id));
     pb::Host {
         host_id: host.id.clone(),
@@ -53,6 +53,6 @@ pub(super) fn join_command(controllers: &[String], ca_pin: &str, token: &str) ->
     format!("berth join --controllers {controllers} --ca-pin {ca_pin} --token {token}")
 }
 
-fn region(region: Option<&Region>, view: &State) -> String {
+fn region(region: Option<&Region>, view: &Installation) -> String {
     region.map_or_else(|| view.scope().region.clone(), ToString::to_string)
 }

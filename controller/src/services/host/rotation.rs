@@ -7,7 +7,7 @@ use berth_model::core::error::ApiError;
 use berth_model::host::view::sealed_values;
 use berth_model::host::{self, validate};
 use berth_model::iam::access_key::{AccessKey, KeyStatus, Role};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_process::identity::{self, ClusterIdentity, KeyKind};
 use berth_proto::host::v1 as pb;
 
@@ -26,7 +26,7 @@ pub(super) async fn controller_keys(shared: &Shared) -> Vec<pb::ControllerKeys> 
 
 /// DescribeKeyRotation.
 pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Error> {
-    let view = shared.linearized_view(None).await?;
+    let view = shared.installation().await?;
     let controllers = controller_keys(shared).await;
     let (generation, started_at) = (view.hosts().key_generation, view.hosts().rotated_at);
     let is_old = |keys: &&pb::ControllerKeys| keys.error.is_empty() && keys.generation < generation;
@@ -50,7 +50,7 @@ pub(super) async fn describe(shared: &Arc<Shared>) -> Result<pb::KeyRotation, Er
 
 /// StartKeyRotation. It succeeds without a change if these keys are already in use.
 pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Error> {
-    let (view, identity) = (shared.linearized_view(None).await?, shared.authenticator.keyring().identity());
+    let (view, identity) = (shared.installation().await?, shared.authenticator.keyring().identity());
     if identity.active(view.hosts().key_generation).fingerprint() == fingerprint {
         return Ok(());
     }
@@ -70,7 +70,7 @@ pub(super) async fn start(shared: &Shared, fingerprint: &str) -> Result<(), Erro
 /// Makes `keys` the active generation, and stores those of its access keys that the state lacks.
 pub(super) async fn activate(
     shared: &Shared,
-    view: &State,
+    view: &Installation,
     keys: &ClusterIdentity,
     has_new_admin_key: bool,
 ) -> Result<(), Error> {
@@ -93,9 +93,9 @@ pub(super) async fn activate(
 }
 
 /// The numbers of values that are sealed with an earlier key, and with an unknown one.
-fn count_outdated(shared: &Shared, view: &State) -> (u32, u32) {
+fn count_outdated(shared: &Shared, view: &Installation) -> (u32, u32) {
     let (key, mut counts) = (shared.authenticator.sealing_key(), (0, 0));
-    for value in view.every_region().flat_map(sealed_values) {
+    for value in view.every_region().flat_map(|region| sealed_values(view, region)) {
         if !key.is_current(&value.subject, value.sealed) {
             let is_readable = key.unseal_stored(&value.subject, value.sealed).is_some();
             *if is_readable { &mut counts.0 } else { &mut counts.1 } += 1;

@@ -89,7 +89,7 @@ impl Rotation {
 
     async fn pass(&self) -> Result<(), Error> {
         let (shared, keyring) = (&self.0, self.0.authenticator.keyring());
-        let view = shared.linearized_view(None).await?;
+        let view = shared.installation().await?;
         if view.cluster_id().is_empty() {
             return Err(Error::Behind);
         }
@@ -102,7 +102,8 @@ impl Rotation {
             commit(shared, Command::DeleteAccessKey(key.id.clone())).await?;
         }
         let worker = self.clone();
-        let scan = move || view.every_region().flat_map(|region| worker.reseal(region)).collect::<Vec<_>>();
+        let scan =
+            move || view.every_region().flat_map(|region| worker.reseal(&view, region)).collect::<Vec<_>>();
         for command in compute::run(scan).await {
             commit(shared, command).await?;
             job::progress();
@@ -111,10 +112,12 @@ impl Rotation {
     }
 
     /// The commands that re-seal the outdated values of one region.
-    fn reseal(&self, region: &State) -> Vec<Command> {
+    fn reseal(&self, whole: &View, region: &State) -> Vec<Command> {
         let key = self.0.authenticator.sealing_key();
         let (mut batches, mut bytes) = (Vec::<Vec<Resealed>>::new(), BATCH_BYTES);
-        for value in sealed_values(region).filter(|value| !key.is_current(&value.subject, value.sealed)) {
+        for value in
+            sealed_values(whole, region).filter(|value| !key.is_current(&value.subject, value.sealed))
+        {
             let Some(secret) = key.unseal_stored(&value.subject, value.sealed) else { continue };
             if bytes >= BATCH_BYTES {
                 batches.push(Vec::new());

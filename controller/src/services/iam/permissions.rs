@@ -2,7 +2,7 @@
 
 use berth_model::iam::entity::{Header, arn, split_arn};
 use berth_model::iam::validate;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
 
 use crate::api::authorization::{Needs, Operations, Resource, declare};
@@ -328,12 +328,12 @@ fn request_tags(tags: &[pb::Tag], needs: &mut Needs<'_>) {
     needs.request_tags(tags.iter().map(|tag| (tag.key(), tag.value())));
 }
 
-fn named(kind: &str, path: Option<&str>, name: &str, view: &State) -> Resource {
+fn named(kind: &str, path: Option<&str>, name: &str, view: &Installation) -> Resource {
     Resource::new(arn(kind, path.unwrap_or("/"), name, view.scope()))
 }
 
 /// An entity that does not exist has the path `/`.
-fn stored(kind: &str, name: &str, header: Option<&Header>, view: &State) -> Resource {
+fn stored(kind: &str, name: &str, header: Option<&Header>, view: &Installation) -> Resource {
     let tags = header.into_iter().flat_map(|header| &header.tags);
     named(kind, header.map(|header| header.path.as_str()), name, view).tags(tags)
 }
@@ -342,12 +342,12 @@ fn bounded(resource: Resource, boundary: Option<&String>) -> Resource {
     boundary.into_iter().fold(resource, |resource, arn| resource.key(BOUNDARY, arn))
 }
 
-fn role(name: &str, view: &State) -> Resource {
+fn role(name: &str, view: &Installation) -> Resource {
     let Some(role) = view.role(name) else { return named("role", None, name, view) };
     bounded(Resource::new(view.role_arn(role)).tags(&role.tags), role.boundary.as_ref())
 }
 
-fn user(name: &str, view: &State) -> Resource {
+fn user(name: &str, view: &Installation) -> Resource {
     let user = view.user(name);
     bounded(
         stored("user", name, user.map(|user| &user.header), view),
@@ -362,30 +362,30 @@ fn user_or_caller(name: Option<&str>, needs: &Needs<'_>) -> Resource {
 }
 
 /// The user that an access key belongs to.
-fn owner(id: &str, view: &State) -> Option<Resource> {
+fn owner(id: &str, view: &Installation) -> Option<Resource> {
     Some(user(view.access_key(id)?.user.as_deref()?, view))
 }
 
-fn group(name: &str, view: &State) -> Resource {
+fn group(name: &str, view: &Installation) -> Resource {
     stored("group", name, view.group(name).map(|group| &group.header), view)
 }
 
-fn instance_profile(name: &str, view: &State) -> Resource {
+fn instance_profile(name: &str, view: &Installation) -> Resource {
     stored("instance-profile", name, view.instance_profile(name).map(|profile| &profile.header), view)
 }
 
 /// Handlers accept only the exact ARN.
-fn policy(arn: &str, view: &State) -> Resource {
+fn policy(arn: &str, view: &Installation) -> Resource {
     Resource::new(arn).tags(view.policy_by_arn(arn).into_iter().flat_map(|policy| &policy.header.tags))
 }
 
-fn provider(arn: &str, view: &State) -> Resource {
+fn provider(arn: &str, view: &Installation) -> Resource {
     Resource::new(arn)
         .tags(validate::provider::find(arn, view).into_iter().flat_map(|provider| &provider.tags))
 }
 
 /// The principal of a simulation, whose ARN may lack the path or name an access key.
-fn source(arn: &str, view: &State) -> Option<Resource> {
+fn source(arn: &str, view: &Installation) -> Option<Resource> {
     let name = |kind| split_arn(kind, arn).map(|(_, _, name)| name);
     (name("role").map(|name| role(name, view)))
         .or_else(|| name("group").map(|name| group(name, view)))

@@ -6,13 +6,13 @@ use berth_model::iam::Role;
 use berth_model::iam::access_key::{AccessKey, KeyStatus};
 use berth_model::iam::entity::{Group, InstanceProfile, ManagedPolicy, User, Version};
 use berth_model::iam::policy::Document;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::iam::v1 as pb;
 
 /// How often each managed policy is attached, and how often it is a permissions boundary.
 pub(super) struct Usage<'a>(BTreeMap<&'a str, (i32, i32)>);
 
-pub(super) fn role(role: &Role, view: &State) -> pb::Role {
+pub(super) fn role(role: &Role, view: &Installation) -> pb::Role {
     pb::Role {
         path: Some(role.path.clone()),
         role_name: Some(role.name.clone()),
@@ -27,7 +27,7 @@ pub(super) fn role(role: &Role, view: &State) -> pb::Role {
     }
 }
 
-pub(super) fn user(user: &User, view: &State) -> pb::User {
+pub(super) fn user(user: &User, view: &Installation) -> pb::User {
     pb::User {
         path: Some(user.header.path.clone()),
         user_name: Some(user.header.name.clone()),
@@ -39,7 +39,7 @@ pub(super) fn user(user: &User, view: &State) -> pb::User {
     }
 }
 
-pub(super) fn group(group: &Group, view: &State) -> pb::Group {
+pub(super) fn group(group: &Group, view: &Installation) -> pb::Group {
     pb::Group {
         path: Some(group.header.path.clone()),
         group_name: Some(group.header.name.clone()),
@@ -49,7 +49,7 @@ pub(super) fn group(group: &Group, view: &State) -> pb::Group {
     }
 }
 
-pub(super) fn instance_profile(profile: &InstanceProfile, view: &State) -> pb::InstanceProfile {
+pub(super) fn instance_profile(profile: &InstanceProfile, view: &Installation) -> pb::InstanceProfile {
     pb::InstanceProfile {
         path: Some(profile.header.path.clone()),
         instance_profile_name: Some(profile.header.name.clone()),
@@ -61,7 +61,7 @@ pub(super) fn instance_profile(profile: &InstanceProfile, view: &State) -> pb::I
     }
 }
 
-pub(super) fn policy(policy: &ManagedPolicy, usage: &Usage<'_>, view: &State) -> pb::Policy {
+pub(super) fn policy(policy: &ManagedPolicy, usage: &Usage<'_>, view: &Installation) -> pb::Policy {
     let arn = policy.arn(view.scope());
     let (attachments, boundaries) = usage.0.get(arn.as_str()).copied().unwrap_or_default();
     pb::Policy {
@@ -129,7 +129,7 @@ fn boundary(arn: &str) -> pb::AttachedPermissionsBoundary {
 // === impl Usage ===
 
 impl<'a> Usage<'a> {
-    pub(super) fn of(view: &'a State) -> Self {
+    pub(super) fn of(view: &'a Installation) -> Self {
         let mut counts = BTreeMap::<&str, (i32, i32)>::new();
         view.policy_attachments().for_each(|arn| counts.entry(arn).or_default().0 += 1);
         view.boundary_uses().for_each(|arn| counts.entry(arn).or_default().1 += 1);

@@ -6,7 +6,7 @@ use berth_model::core::error::ApiError;
 use berth_model::core::wire::Wire;
 use berth_model::s3::Setting;
 use berth_model::s3::validate::bucket;
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_model::validate::Admission;
 use berth_proto::s3::v1 as pb;
 use pb::buckets_server::Buckets;
@@ -30,14 +30,14 @@ impl Buckets for Handlers {
             let text = format!("The location constraint must be a served region: {}.", parts.regions.names());
             return Err(ApiError::invalid(text).into_status());
         }
-        let create = |request: &pb::CreateBucketRequest, view: &State, admission: &mut Admission| {
+        let create = |request: &pb::CreateBucketRequest, view: &Installation, admission: &mut Admission| {
             bucket::create(request, view, admission.now)
         };
         self.decide(request, create, |_| Ok(pb::Changed {})).await
     }
 
     async fn delete_bucket(&self, request: Delete) -> Answer<pb::Changed> {
-        let delete = |request: &pb::BucketRequest, view: &State, _: &mut Admission| {
+        let delete = |request: &pb::BucketRequest, view: &Installation, _: &mut Admission| {
             bucket::delete(&request.bucket_name, view)
         };
         self.change(request, delete, |(), _| Ok(pb::Changed {})).await
@@ -132,7 +132,7 @@ impl Buckets for Handlers {
 
 impl Handlers {
     async fn put_setting(&self, request: Put, parse: bucket::Parse) -> Answer<pb::Changed> {
-        let put = |request: &pb::PutBucketSettingRequest, view: &State, _: &mut Admission| {
+        let put = |request: &pb::PutBucketSettingRequest, view: &Installation, _: &mut Admission| {
             bucket::configure(
                 &request.bucket_name,
                 parse(&request.settings.clone().unwrap_or_default())?,
@@ -143,7 +143,7 @@ impl Handlers {
     }
 
     async fn reset_setting(&self, request: Delete, setting: Setting) -> Answer<pb::Changed> {
-        let reset = |request: &pb::BucketRequest, view: &State, _: &mut Admission| {
+        let reset = |request: &pb::BucketRequest, view: &Installation, _: &mut Admission| {
             bucket::configure(&request.bucket_name, setting.clone(), view)
         };
         self.change(request, reset, |(), _| Ok(pb::Changed {})).await

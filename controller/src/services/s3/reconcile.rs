@@ -17,6 +17,7 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
     Box::new(row("object-expiry", EXPIRY_RESYNC, once, context, plan_expiry).start(shutdown))
 }
 
-fn plan_expiry(_: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    s3::plan::plan(view, now)
+fn plan_expiry(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+    // Buckets belong to the installation, so one region's round plans for all.
+    if view.region().is_some() { Plan::default() } else { s3::plan::plan(&(context.view)(), now) }
 }

@@ -5,7 +5,7 @@ use berth_model::core::arn::{Scope, fnv128};
 use berth_model::core::error::{ApiError, Exception};
 use berth_model::core::tag;
 use berth_model::iam::policy::{Document, Kind};
-use berth_model::state::State;
+use berth_model::state::Installation;
 use berth_proto::ecs::v1::Tag;
 use berth_proto::sts::v1 as pb;
 
@@ -25,7 +25,7 @@ const POLICY_ARNS: usize = 10;
 const PACKED_BYTES: usize = 2_048;
 
 /// A session of the role with this ARN. An administrator can assume a role that is not in IAM: task definitions name such.
-pub(super) fn new(role_arn: &str, session: &str, view: &State) -> Result<Assumed, Error> {
+pub(super) fn new(role_arn: &str, session: &str, view: &Installation) -> Result<Assumed, Error> {
     let here = view.scope().role("/", "");
     let name = role_arn.strip_prefix(here.as_str()).map(access::role_name).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| {
@@ -47,7 +47,7 @@ pub(super) fn limit(
     assumed: &mut Assumed,
     policy: Option<&str>,
     arns: &[pb::PolicyDescriptor],
-    view: &State,
+    view: &Installation,
 ) -> Result<(), Error> {
     if policy.is_none() && arns.is_empty() {
         return Ok(());
@@ -120,7 +120,7 @@ pub(super) fn seconds(
     wanted: Option<i32>,
     assumed: &Assumed,
     is_chained: bool,
-    view: &State,
+    view: &Installation,
 ) -> Result<i32, Error> {
     let of_role = view.role(&assumed.role).and_then(|role| i32::try_from(role.max_session_s).ok());
     let most = if is_chained { DEFAULT_SECONDS } else { of_role.unwrap_or(MOST_SECONDS) };

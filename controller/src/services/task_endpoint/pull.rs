@@ -10,7 +10,7 @@ use berth_model::ecr::view::resolve;
 use berth_model::ecr::{Local, Reference};
 use berth_model::ecs::container_instance::ContainerInstance;
 use berth_model::ecs::validate::task_endpoint as validate;
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_process::token::proof::Proven;
 use berth_proto::agent::v1 as pb;
 use berth_proto::agent::v1::image_pulls_server::ImagePulls;
@@ -96,7 +96,7 @@ impl Handlers {
         let image_use = image_use.ok_or_else(|| Error::from(ApiError::invalid("The image is missing.")))?;
         Proven::of(request.metadata()).check(&image_use.container_instance_id)?;
         let region = Chosen::of(request.extensions());
-        let deployment = self.shared().linearized_view(None).await?;
+        let deployment = self.shared().installation().await?;
         let home = deployment.in_region(region);
         let (now, record) = (self.shared().now(), request.extensions().get::<CallRecord>());
         let authorize = || {
@@ -119,7 +119,7 @@ fn workload<'a>(
     image_use: &'a pb::ImageUse,
     instance: &'a ContainerInstance,
     repository: &str,
-    home: &'a View,
+    home: &'a RegionView,
 ) -> Result<(Workload<'a>, &'a ClusterName, &'a str), ApiError> {
     let (candidates, cluster, session) = match &image_use.workload {
         // Tasks share a download, which continues if the one that began it is stopped.

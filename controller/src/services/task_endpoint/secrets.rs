@@ -8,7 +8,7 @@ use berth_model::ecs::task::Task;
 use berth_model::ecs::task_definition::TaskDefinition;
 use berth_model::s3;
 use berth_model::secretsmanager::validate::reference::{self, Source, Value};
-use berth_model::state::View;
+use berth_model::state::{RegionView, View};
 use berth_proto::agent::v1 as pb;
 use berth_proto::ecs::v1 as ecs;
 use tonic::{Code, Status};
@@ -27,7 +27,7 @@ const ROUTER_FILE: &str = "unable to download firelens s3 config file";
 /// Where what a definition refers to may be, and who reads it.
 pub(super) struct Places<'a> {
     /// The region of the task.
-    pub(super) home: &'a View,
+    pub(super) home: &'a RegionView,
     /// All regions.
     pub(super) deployment: &'a View,
     /// The task's execution role, if it has one.
@@ -49,7 +49,7 @@ impl Places<'_> {
     }
 
     /// The region that has it, if the execution role may read it.
-    fn of(&self, reference: &str, source: &Source<'_>) -> Result<View, String> {
+    fn of(&self, reference: &str, source: &Source<'_>) -> Result<RegionView, String> {
         match (&self.role, self.record) {
             (Some(role), _) => role.check(source)?,
             (None, Some(record)) => note_unchecked(source, self.home, self.deployment, record),

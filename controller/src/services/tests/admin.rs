@@ -285,7 +285,7 @@ cases!(
         let bytes = parts.concat();
         let (header, state) = berth_process::backup::read(&bytes).unwrap();
         assert_eq!(header.cluster_id, controller.identity.cluster_id);
-        let state = berth_model::state::State::decode_snapshot(state).unwrap();
+        let state = berth_model::state::Installation::decode_snapshot(state).unwrap();
         assert_eq!(state.task_definitions().count(), 1);
     }),
     (ReadUsage, Answered, the_agent_of_the_task_is_asked_what_it_uses, async |controller| {

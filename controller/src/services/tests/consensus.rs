@@ -6,7 +6,7 @@ use std::sync::Arc;
 use berth_model::command::{Command, Envelope, Outcome};
 use berth_model::core::id::Revision;
 use berth_model::core::time::Timestamp;
-use berth_model::state::{State, View, invariant};
+use berth_model::state::{Installation, View, invariant};
 use berth_process::clock::Clock;
 use berth_process::telemetry;
 use parking_lot::Mutex;
@@ -41,7 +41,7 @@ struct Script {
 
 impl Single {
     pub(super) fn new(clock: Clock) -> Arc<Self> {
-        let (views, _) = watch::channel(Arc::new(State::default()));
+        let (views, _) = watch::channel(Arc::new(Installation::default()));
         Arc::new(Self { clock, views, script: Mutex::default() })
     }
 
@@ -52,7 +52,7 @@ impl Single {
             issued_at: Timestamp::from_unix_ms(self.clock.unix_ms()),
             traceparent: telemetry::traceparent(),
         };
-        let mut state = State::clone(&self.views.borrow());
+        let mut state = Installation::clone(&self.views.borrow());
         let revision = state.revision() + 1;
         let applied = state.apply(revision, &envelope);
         assert_eq!(invariant::check(&state), Vec::<String>::new(), "after {envelope:?}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use berth_model::command::Command;
 use berth_model::core::id::{InstanceId, Region};
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State};
 use berth_model::volume::{self, Kind, Operation, Phase, Progress, Source, Step, Volume, view};
 use berth_proto::agent::v1::volume_access::Action;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -55,7 +55,7 @@ impl Job {
         })
     }
 
-    pub(super) fn view(&self) -> View {
+    pub(super) fn view(&self) -> RegionView {
         self.shared.parts.consensus.view().in_region(self.region.as_ref())
     }
 

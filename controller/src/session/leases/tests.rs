@@ -6,14 +6,14 @@ use crate::session::tests::{fleet_state, join};
 const WINDOW: Duration = Duration::from_secs(3);
 const SECOND: Duration = Duration::from_secs(1);
 
-fn fleet(count: u8) -> (State, Vec<InstanceId>) {
+fn fleet(count: u8) -> (Installation, Vec<InstanceId>) {
     let mut state = fleet_state();
     let ids = (1..=count).map(|number| join(&mut state, number)).collect();
     (state, ids)
 }
 
 /// One second of a leader. Returns the longest silence in seconds.
-async fn second(leases: &Leases, state: &State, live: &[InstanceId]) -> u64 {
+async fn second(leases: &Leases, state: &Installation, live: &[InstanceId]) -> u64 {
     tokio::time::advance(SECOND).await;
     leases.vouch(live.iter().copied());
     leases.silent(state, WINDOW).into_values().max().unwrap_or_default().as_secs()

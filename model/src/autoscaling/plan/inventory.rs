@@ -11,7 +11,7 @@ use crate::autoscaling::view::{is_connected, is_managed, pinned_by};
 use crate::autoscaling::{self, Driver, Retire, Step};
 use crate::command::Command;
 use crate::core::time::Timestamp;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 /// How long an orphan is reported before it is deleted. It is longer than any `create`.
 pub const ORPHAN_AGE: Duration = Duration::from_secs(25 * 60);
@@ -45,14 +45,17 @@ pub struct Findings<'a> {
 }
 
 /// The machines of a driver in all regions.
-pub fn machines<'a>(whole: &'a State, driver: &'a str) -> impl Iterator<Item = (&'a State, &'a Machine)> {
+pub fn machines<'a>(
+    whole: &'a Installation,
+    driver: &'a str,
+) -> impl Iterator<Item = (&'a State, &'a Machine)> {
     let of_region = |region: &'a State| region.asg().machines().map(move |machine| (region, &**machine));
     whole.every_region().flat_map(of_region).filter(move |(_, machine)| machine.spec.driver == driver)
 }
 
 /// Compares a list, by token, with a state that was read after it. The call began at `listed_at`.
 pub fn compare<'a>(
-    whole: &'a State,
+    whole: &'a Installation,
     driver: &'a Driver,
     listed: &BTreeMap<String, Seen>,
     listed_at: Timestamp,

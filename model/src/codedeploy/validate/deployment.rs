@@ -15,7 +15,7 @@ use crate::ecs::service::rollout::{HookStatus, ServiceDeployment, ServiceDeploym
 use crate::ecs::service::settings::HookAction;
 use crate::ecs::validate::service;
 use crate::elbv2::view::weight;
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::validate::{Accepted, Admission, unsupported};
 
 /// Letters of the id of a deployment.
@@ -305,7 +305,7 @@ pub fn task_definition(request: &pb::CreateDeploymentRequest) -> Result<String, 
 /// The object that a revision in S3 names.
 pub fn app_spec_object<'a>(
     location: &pb::S3Location,
-    deployment: &'a State,
+    deployment: &'a Installation,
 ) -> Result<&'a crate::s3::Object, ApiError> {
     let invalid = |cause: &str| {
         let text = format!(

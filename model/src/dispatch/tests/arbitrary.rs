@@ -29,13 +29,13 @@ use crate::fixture::{self, Dice};
 use crate::iam::access_key::{self, AccessKey, KeyStatus};
 use crate::iam::{IdentityProvider, Role};
 use crate::logs::LogGroup;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 mod elb;
 mod secret;
 
 /// The next command.
-pub(super) fn command(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
+pub(super) fn command(state: &Installation, now: Timestamp, dice: &mut Dice) -> Command {
     match dice.below(100) {
         0..=1 => bootstrap(dice),
         2 => Command::PutAccessKey(access_key(dice, now)),
@@ -349,7 +349,7 @@ fn security_group(state: &State, dice: &mut Dice) -> Command {
     Command::PutSecurityGroup(Box::new(group))
 }
 
-fn iam(state: &State, now: Timestamp, dice: &mut Dice) -> Command {
+fn iam(state: &Installation, now: Timestamp, dice: &mut Dice) -> Command {
     let name = format!("r{}", dice.below(2));
     match dice.below(6) {
         0 => Command::DeleteRole(name),

@@ -11,9 +11,9 @@ use crate::fixture::{self, Dice, Machine, START};
 use crate::secretsmanager::command::ChangeSecret;
 use crate::ssm::command::PutParameter;
 use crate::ssm::parameter::{ParameterType, ParameterVersion};
-use crate::state::State;
 use crate::state::invariant::check;
 use crate::state::snapshot::DecodeError;
+use crate::state::{Installation, State};
 
 fn europe() -> Region {
     Region::new("eu-west-1")
@@ -26,14 +26,13 @@ fn there(command: Command) -> Command {
 /// A state without what tells in which region of what it is, and without what others had meanwhile.
 fn alone(state: &State) -> State {
     let mut state = state.clone();
-    (state.region, state.regions, state.revision) = (None, imbl::OrdMap::new(), 0);
-    (state.scope, state.newest) = Default::default();
+    (state.region, state.revision, state.scope) = Default::default();
     state
 }
 
 /// What the other region is while nothing is in it, with ARNs of its own.
-fn empty() -> State {
-    let mut state = State::default();
+fn empty() -> Installation {
+    let mut state = Installation::default();
     state.scope.region = europe().to_string();
     state
 }
@@ -44,11 +43,22 @@ fn instance(number: u64) -> Command {
 }
 
 /// Whether it registers an instance that another region has, or with addresses of one there.
-fn is_taken(other: &State, command: &Command) -> bool {
+fn is_taken(other: &Installation, command: &Command) -> bool {
     let Command::RegisterInstance(offer) = command else { return false };
     let wanted = offer.network.map(|place| place.block);
     other.instance(offer.id).is_some()
         || other.blocks_in_use().any(|(_, block)| wanted.is_some_and(|wanted| wanted.overlaps(block)))
+}
+
+fn is_of_installation(command: &Command) -> bool {
+    command.is_of_deployment()
+        || matches!(
+            command,
+            Command::PutRole(_)
+                | Command::DeleteRole(_)
+                | Command::PutIdentityProvider(_)
+                | Command::DeleteIdentityProvider(_)
+        )
 }
 
 proptest! {
@@ -56,15 +66,15 @@ proptest! {
 
     #[test]
     fn regions_are_as_if_each_were_alone(seeds in proptest::collection::vec(any::<u64>(), 1..150)) {
-        let mut whole = State::default();
-        let (mut here, mut over_there) = (State::default(), empty());
+        let mut whole = Installation::default();
+        let (mut here, mut over_there) = (Installation::default(), empty());
         for (revision, seed) in (1..).zip(seeds) {
             let mut dice = Dice::new(seed);
             let is_here = dice.percent(50);
             let (twin, other) =
                 if is_here { (&mut here, &over_there) } else { (&mut over_there, &here) };
             let command = command(twin, START, &mut dice);
-            let is_for_neither = is_taken(other, &command) || (!is_here && command.is_of_deployment());
+            let is_for_neither = is_taken(other, &command) || (!is_here && is_of_installation(&command));
             let addressed = if is_here { command.clone() } else { there(command.clone()) };
             let envelope = |command| Envelope { command, issued_at: START, traceparent: None };
             let applied = whole.apply(revision, &envelope(addressed));
@@ -84,7 +94,7 @@ proptest! {
             prop_assert!(alone(&europe) == alone(&over_there), "the other region is another");
         }
         let bytes = whole.encode_snapshot();
-        prop_assert!(State::decode_snapshot(&bytes).expect("it was written by this build") == whole);
+        prop_assert!(Installation::decode_snapshot(&bytes).expect("it was written by this build") == whole);
     }
 }
 
@@ -207,7 +217,43 @@ fn builds_that_know_of_one_region_read_states_of_one_and_no_others() {
     machine.must(there(Command::CreateCluster(fixture::cluster())));
     let mut bytes = machine.state.encode_snapshot();
     assert_eq!(bytes[0], 2);
-    assert_eq!(State::decode_snapshot(&bytes).expect("written by this build"), machine.state);
+    assert_eq!(Installation::decode_snapshot(&bytes).expect("written by this build"), machine.state);
     bytes[0] = 3;
-    assert!(matches!(State::decode_snapshot(&bytes), Err(DecodeError::Version { found: 3 })));
+    assert!(matches!(Installation::decode_snapshot(&bytes), Err(DecodeError::Version { found: 3 })));
+}
+
+#[test]
+fn a_snapshot_has_the_fields_that_earlier_versions_require_of_every_region() {
+    #[derive(serde::Deserialize)]
+    struct Earlier {
+        revision: u64,
+        cluster_id: String,
+        keys: std::collections::BTreeMap<String, ()>,
+        #[serde(default)]
+        regions: std::collections::BTreeMap<String, Self>,
+    }
+    let mut machine = Machine::new();
+    machine.state.cluster_id = "c0ffee".into();
+    machine.must(there(Command::CreateCluster(fixture::cluster())));
+    let bytes = machine.state.encode_snapshot();
+    let read: Earlier = crate::core::messagepack::from_slice(&bytes[1..]).expect("nothing is missing");
+    let region = &read.regions["eu-west-1"];
+    assert_eq!((read.cluster_id.as_str(), read.revision), ("c0ffee", 2));
+    assert_eq!((region.cluster_id.as_str(), region.keys.len(), region.revision), ("", 0, 2));
+    assert!(machine.state.stored_bytes().abs_diff(bytes.len() as u64) < 200);
+}
+
+#[test]
+fn the_digest_covers_the_installation_and_every_region() {
+    let mut machine = Machine::new();
+    machine.must(there(Command::CreateCluster(fixture::cluster())));
+    let changes = [Command::RaiseLevel(1), instance(1), there(instance(1)), there(instance(2))];
+    let mut digests = std::collections::BTreeSet::new();
+    for command in &changes {
+        let mut state = machine.state.clone();
+        state.apply(3, &Envelope { command: command.clone(), issued_at: START, traceparent: None });
+        assert_eq!(Installation::decode_snapshot(&state.encode_snapshot()).unwrap().digest(), state.digest());
+        digests.insert(state.digest());
+    }
+    assert_eq!(digests.len(), changes.len());
 }

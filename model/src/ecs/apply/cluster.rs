@@ -7,9 +7,9 @@ use crate::core::error::ApiError;
 use crate::core::id::ClusterName;
 use crate::ecs::cluster::{Cluster, ClusterStatus};
 use crate::ecs::view::cluster::check_empty;
-use crate::state::{Ended, State};
+use crate::state::{Ended, Installation, State};
 
-pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Reply {
+pub(crate) fn bootstrap(context: &mut Context<'_, Installation>, bootstrap: &Bootstrap) -> Reply {
     if !context.state.cluster_id.is_empty() {
         if context.state.cluster_id == bootstrap.cluster_id {
             return UNCHANGED;

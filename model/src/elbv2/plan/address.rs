@@ -72,18 +72,19 @@ mod tests {
     use crate::command::Envelope;
     use crate::core::time::Timestamp;
     use crate::elbv2::LoadBalancer;
+    use crate::state::Installation;
 
     fn live(id: &str) -> Live {
         Live { proxy: id.to_owned(), host: format!("host-{id}"), can_hold: true, ..Live::default() }
     }
 
-    fn apply(state: &mut State, command: Command) {
+    fn apply(state: &mut Installation, command: Command) {
         let entry = Envelope { command, issued_at: Timestamp::default(), traceparent: None };
         state.apply(state.revision() + 1, &entry).reply.expect("it is applied");
     }
 
     /// Carries out what is planned, until nothing is; who has which address then.
-    fn settled(state: &mut State, proxies: &[Live]) -> Vec<(u8, String)> {
+    fn settled(state: &mut Installation, proxies: &[Live]) -> Vec<(u8, String)> {
         for _ in 0..3 {
             for command in plan(state, proxies).commands {
                 apply(state, command);
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn an_address_stays_with_its_proxy_until_that_is_lost() {
-        let mut state = State::default();
+        let mut state = Installation::default();
         for last in 1..=4 {
             let balancer = LoadBalancer {
                 name: last.to_string(),

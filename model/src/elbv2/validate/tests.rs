@@ -20,6 +20,7 @@ use crate::validate::{Admission, Decided};
 
 mod classic;
 mod network;
+mod regions;
 pub(crate) mod rules;
 
 /// A world with a target group `web` behind port 80. Gives the ARN of the group.

@@ -112,7 +112,7 @@ fn resealing_skips_a_value_that_has_changed() {
         let record = SealedIn::Secret("db".to_owned());
         let value = Resealed { record: record.clone(), old_prefix: prefix.into(), sealed: "new text".into() };
         world.apply(command(host::Command::Reseal(vec![value])));
-        let found = sealed_values(&world.state).find(|value| value.record == record).unwrap();
+        let found = sealed_values(&world.state, &world.state).find(|value| value.record == record).unwrap();
         assert_eq!(found.sealed, expected.as_bytes());
     }
 }

@@ -5,8 +5,9 @@ use crate::change::Change;
 use crate::command::Reply;
 use crate::core::time::Timestamp;
 use crate::iam::access_key::AccessKey;
+use crate::state::Installation;
 
-pub(crate) fn put(context: &mut Context<'_>, key: &AccessKey) -> Reply {
+pub(crate) fn put(context: &mut Context<'_, Installation>, key: &AccessKey) -> Reply {
     if let Some(user) = key.user.as_ref().filter(|user| context.state.user(user).is_none()) {
         return Err(gone("user", user));
     }
@@ -15,7 +16,7 @@ pub(crate) fn put(context: &mut Context<'_>, key: &AccessKey) -> Reply {
     APPLIED
 }
 
-pub(crate) fn delete(context: &mut Context<'_>, id: &str) -> Reply {
+pub(crate) fn delete(context: &mut Context<'_, Installation>, id: &str) -> Reply {
     if context.state.keys.remove(id).is_none() {
         return Err(gone("access key", id));
     }
@@ -24,7 +25,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: &str) -> Reply {
 }
 
 /// Controllers tell what they saw in any order; the latest counts.
-pub(crate) fn note_use(context: &mut Context<'_>, uses: &[(String, Timestamp)]) -> Reply {
+pub(crate) fn note_use(context: &mut Context<'_, Installation>, uses: &[(String, Timestamp)]) -> Reply {
     let mut reply = UNCHANGED;
     for (id, at) in uses {
         let Some(key) = context.state.keys.get_mut(id) else { continue };

@@ -12,9 +12,9 @@ use crate::change::Change;
 use crate::command::{Rejection, Reply};
 use crate::iam::command::Command;
 use crate::iam::entity::{Group, Header, User};
-use crate::state::State;
+use crate::state::Installation;
 
-pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
+pub(crate) fn apply(context: &mut Context<'_, Installation>, command: &Command) -> Reply {
     let state = &mut *context.state;
     match command {
         Command::PutUser(user) => put_user(context, &user.header.name, user),
@@ -45,7 +45,7 @@ pub(crate) fn apply(context: &mut Context<'_>, command: &Command) -> Reply {
     }
 }
 
-fn put_user(context: &mut Context<'_>, name: &str, user: &User) -> Reply {
+fn put_user(context: &mut Context<'_, Installation>, name: &str, user: &User) -> Reply {
     let state = &mut *context.state;
     if let Some(group) = user.groups.iter().find(|group| state.group(group).is_none()) {
         return Err(gone("group", group));
@@ -64,7 +64,7 @@ fn put_user(context: &mut Context<'_>, name: &str, user: &User) -> Reply {
     APPLIED
 }
 
-fn put_group(state: &mut State, name: &str, group: &Group) -> Reply {
+fn put_group(state: &mut Installation, name: &str, group: &Group) -> Reply {
     check_policies(state, &group.attached)?;
     put(&mut state.iam.groups, |group| &group.header, name, group)?;
     if name != group.header.name {
@@ -80,7 +80,7 @@ fn put_group(state: &mut State, name: &str, group: &Group) -> Reply {
 }
 
 /// Built-in policies differ between versions, so `apply` must not look at them.
-fn check_policies(state: &State, attached: &BTreeSet<String>) -> Result<(), Rejection> {
+fn check_policies(state: &Installation, attached: &BTreeSet<String>) -> Result<(), Rejection> {
     let local = crate::iam::entity::arn("policy", "/", "", &state.scope);
     let missing = attached.iter().find(|arn| arn.starts_with(&local) && state.policy_by_arn(arn).is_none());
     missing.map_or(Ok(()), |arn| Err(gone("policy", arn)))

@@ -14,7 +14,7 @@ use crate::iam::access_key::{AccessKey, KeyStatus, Role};
 use crate::iam::entity::User;
 use crate::iam::limits::{ACCESS_KEYS, KEYS_PER_USER};
 use crate::iam::preset::{self, Preset};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 /// Characters of a description.
@@ -37,7 +37,7 @@ pub fn create(
     request: &admin::CreateAccessKeyRequest,
     wanted: &Wanted,
     region: &str,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<String> {
     if request.description.chars().count() > DESCRIPTION_LENGTH {
@@ -75,7 +75,7 @@ pub fn create(
 pub fn create_for_user(
     request: &pb::CreateAccessKeyRequest,
     wanted: &Wanted,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Accepted<AccessKey> {
     let user = user::named_or_caller(request.user_name.as_deref(), &admission.principal, view)?;
@@ -88,7 +88,7 @@ pub fn create_for_user(
 pub fn of_user<'a>(
     id: &str,
     name: Option<&str>,
-    view: &'a State,
+    view: &'a Installation,
     admission: &Admission,
 ) -> Result<&'a AccessKey, ApiError> {
     let user = user::named_or_caller(name, &admission.principal, view)?;
@@ -97,14 +97,14 @@ pub fn of_user<'a>(
 }
 
 /// The key with this id, if it belongs to any user.
-pub fn of_any_user<'a>(id: &str, view: &'a State) -> Result<&'a AccessKey, ApiError> {
+pub fn of_any_user<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
     view.access_key(id).filter(|key| key.user.is_some()).ok_or_else(|| not_found(id))
 }
 
 /// IAM's UpdateAccessKey.
 pub fn update_of_user(
     request: &pb::UpdateAccessKeyRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Accepted<()> {
     let status = match request.status() {
@@ -119,7 +119,7 @@ pub fn update_of_user(
 /// IAM's DeleteAccessKey.
 pub fn delete_of_user(
     request: &pb::DeleteAccessKeyRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Accepted<()> {
     let key = of_user(request.access_key_id(), request.user_name.as_deref(), view, admission)?;
@@ -127,7 +127,7 @@ pub fn delete_of_user(
 }
 
 /// Disables a key, or enables it again.
-pub fn set_status(id: &str, status: KeyStatus, view: &State) -> Accepted<String> {
+pub fn set_status(id: &str, status: KeyStatus, view: &Installation) -> Accepted<String> {
     let key = known(id, view)?;
     if status == KeyStatus::Disabled {
         check_dispensable(key, view)?;
@@ -136,7 +136,7 @@ pub fn set_status(id: &str, status: KeyStatus, view: &State) -> Accepted<String>
 }
 
 /// Deletes a key, and the user that was created with it unless that has another key.
-pub fn delete(id: &str, view: &State) -> Accepted<()> {
+pub fn delete(id: &str, view: &Installation) -> Accepted<()> {
     let key = known(id, view)?;
     check_dispensable(key, view)?;
     let delete = Command::DeleteAccessKey(id.to_owned());
@@ -148,7 +148,7 @@ pub fn delete(id: &str, view: &State) -> Accepted<()> {
     Ok(((), Command::Together(vec![delete, command(iam::command::Command::DeleteUser(user.header.clone()))])))
 }
 
-fn new(wanted: &Wanted, view: &State, admission: &Admission) -> Result<AccessKey, ApiError> {
+fn new(wanted: &Wanted, view: &Installation, admission: &Admission) -> Result<AccessKey, ApiError> {
     if view.access_keys().count() >= ACCESS_KEYS {
         let text = format!("At most {ACCESS_KEYS} access keys are allowed. Delete one first.");
         return Err(ApiError::new(Exception::LimitExceeded, text));
@@ -174,13 +174,13 @@ fn not_found(id: &str) -> ApiError {
     missing(format!("The Access Key with id {id} cannot be found."))
 }
 
-fn known<'a>(id: &str, view: &'a State) -> Result<&'a AccessKey, ApiError> {
+fn known<'a>(id: &str, view: &'a Installation) -> Result<&'a AccessKey, ApiError> {
     let key = view.access_key(id);
     key.ok_or_else(|| ApiError::new(Exception::ResourceNotFound, format!("There is no access key {id}.")))
 }
 
 /// Agents and controllers need their keys, and one administrator key must remain that no policy or expiry can take away.
-fn check_dispensable(key: &AccessKey, view: &State) -> Result<(), ApiError> {
+fn check_dispensable(key: &AccessKey, view: &Installation) -> Result<(), ApiError> {
     if key.is_limited() {
         return Ok(());
     }

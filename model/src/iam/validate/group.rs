@@ -12,11 +12,15 @@ use crate::core::error::ApiError;
 use crate::iam::command::Command;
 use crate::iam::entity::Group;
 use crate::iam::limits::{GROUPS, GROUPS_PER_USER};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 /// CreateGroup.
-pub fn create(request: &pb::CreateGroupRequest, view: &State, admission: &mut Admission) -> Accepted<Group> {
+pub fn create(
+    request: &pb::CreateGroupRequest,
+    view: &Installation,
+    admission: &mut Admission,
+) -> Accepted<Group> {
     let name = request.group_name();
     check_name(name, "", view)?;
     check_quota("GroupsPerAccount", view.groups().count() + 1, GROUPS)?;
@@ -26,12 +30,12 @@ pub fn create(request: &pb::CreateGroupRequest, view: &State, admission: &mut Ad
 }
 
 /// The group of this name.
-pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a Group, ApiError> {
+pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a Group, ApiError> {
     view.group(name).ok_or_else(|| missing(format!("The group with name {name} cannot be found.")))
 }
 
 /// UpdateGroup.
-pub fn update(request: &pb::UpdateGroupRequest, view: &State) -> Accepted<()> {
+pub fn update(request: &pb::UpdateGroupRequest, view: &Installation) -> Accepted<()> {
     let old = request.group_name();
     let mut group = find(old, view)?.clone();
     if let Some(name) = &request.new_group_name {
@@ -45,7 +49,7 @@ pub fn update(request: &pb::UpdateGroupRequest, view: &State) -> Accepted<()> {
 }
 
 /// DeleteGroup.
-pub fn delete(request: &pb::DeleteGroupRequest, view: &State) -> Accepted<()> {
+pub fn delete(request: &pb::DeleteGroupRequest, view: &Installation) -> Accepted<()> {
     let group = find(request.group_name(), view)?;
     if view.users_in(&group.header.name).next().is_some() {
         return Err(conflict("Cannot delete entity, must remove users from group first."));
@@ -55,7 +59,7 @@ pub fn delete(request: &pb::DeleteGroupRequest, view: &State) -> Accepted<()> {
 }
 
 /// AddUserToGroup.
-pub fn add_user(request: &pb::AddUserToGroupRequest, view: &State) -> Accepted<()> {
+pub fn add_user(request: &pb::AddUserToGroupRequest, view: &Installation) -> Accepted<()> {
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.insert(find(request.group_name(), view)?.header.name.clone());
     check_quota("GroupsPerUser", user.groups.len(), GROUPS_PER_USER)?;
@@ -63,7 +67,7 @@ pub fn add_user(request: &pb::AddUserToGroupRequest, view: &State) -> Accepted<(
 }
 
 /// RemoveUserFromGroup.
-pub fn remove_user(request: &pb::RemoveUserFromGroupRequest, view: &State) -> Accepted<()> {
+pub fn remove_user(request: &pb::RemoveUserFromGroupRequest, view: &Installation) -> Accepted<()> {
     let mut user = user::find(request.user_name(), view)?.clone();
     user.groups.remove(&find(request.group_name(), view)?.header.name);
     Ok(((), user::next(request.user_name(), user)))
@@ -76,7 +80,7 @@ pub(super) fn next(old: &str, mut group: Group) -> crate::command::Command {
     command(if is_renamed { Command::RenameGroup(old.to_owned(), group) } else { Command::PutGroup(group) })
 }
 
-fn check_name(name: &str, old: &str, view: &State) -> Result<(), ApiError> {
+fn check_name(name: &str, old: &str, view: &Installation) -> Result<(), ApiError> {
     checked_name("groupName", name, LONG_NAME_LENGTH)?;
     check_unused("Group", name, view.groups().map(|group| &group.header.name).filter(|other| *other != old))
 }

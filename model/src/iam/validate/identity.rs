@@ -14,7 +14,7 @@ use crate::iam::limits::{
     USER_INLINE_SIZE,
 };
 use crate::iam::policy::{Document, Kind};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::Accepted;
 
 /// A role, user or group, by name.
@@ -48,7 +48,7 @@ struct Draft<'a> {
 }
 
 /// Checks the ARN of a permissions boundary. An unknown policy cannot be one, because it would deny everything.
-pub(super) fn boundary(arn: Option<&str>, view: &State) -> Result<Option<String>, ApiError> {
+pub(super) fn boundary(arn: Option<&str>, view: &Installation) -> Result<Option<String>, ApiError> {
     arn.map(|arn| managed_policy::find(arn, view).map(|_| arn.to_owned())).transpose()
 }
 
@@ -56,7 +56,7 @@ pub(super) fn boundary(arn: Option<&str>, view: &State) -> Result<Option<String>
 
 impl Identity<'_> {
     /// Its policies and tags.
-    pub fn find(self, view: &State) -> Result<Stored<'_>, ApiError> {
+    pub fn find(self, view: &Installation) -> Result<Stored<'_>, ApiError> {
         match self {
             Self::Role(name) => super::role(Some(name), view).map(|it| Stored {
                 attached: &it.attached,
@@ -77,7 +77,7 @@ impl Identity<'_> {
     }
 
     /// Attaches a managed policy.
-    pub fn attach(self, arn: &str, view: &State) -> Accepted<()> {
+    pub fn attach(self, arn: &str, view: &Installation) -> Accepted<()> {
         let (quota, limit) = match self {
             Self::Role(_) => ("PoliciesPerRole", ATTACHED_POLICIES),
             Self::User(_) => ("PoliciesPerUser", POLICIES_PER_USER),
@@ -91,21 +91,21 @@ impl Identity<'_> {
     }
 
     /// Detaches a managed policy.
-    pub fn detach(self, arn: &str, view: &State) -> Accepted<()> {
+    pub fn detach(self, arn: &str, view: &Installation) -> Accepted<()> {
         self.change(view, |draft| {
             draft.attached.take(arn).map(drop).ok_or_else(|| missing(format!("Policy {arn} was not found.")))
         })
     }
 
     /// The ARNs of its managed policies whose path starts with `prefix`.
-    pub fn attached<'a>(self, prefix: &str, view: &'a State) -> Result<Vec<&'a String>, ApiError> {
+    pub fn attached<'a>(self, prefix: &str, view: &'a Installation) -> Result<Vec<&'a String>, ApiError> {
         let is_below =
             |arn: &&String| split_arn("policy", arn).map_or("/", |(_, path, _)| path).starts_with(prefix);
         Ok(self.find(view)?.attached.iter().filter(is_below).collect())
     }
 
     /// Adds or replaces an inline policy.
-    pub fn put_policy(self, name: &str, text: &str, view: &State) -> Accepted<()> {
+    pub fn put_policy(self, name: &str, text: &str, view: &Installation) -> Accepted<()> {
         let limit = match self {
             Self::Role(_) => ROLE_INLINE_SIZE,
             Self::User(_) => USER_INLINE_SIZE,
@@ -126,26 +126,30 @@ impl Identity<'_> {
     }
 
     /// An inline policy.
-    pub fn policy<'a>(self, name: &str, view: &'a State) -> Result<&'a Document, ApiError> {
+    pub fn policy<'a>(self, name: &str, view: &'a Installation) -> Result<&'a Document, ApiError> {
         self.find(view)?.inline.get(name).ok_or_else(|| self.no_policy(name))
     }
 
     /// Deletes an inline policy.
-    pub fn delete_policy(self, name: &str, view: &State) -> Accepted<()> {
+    pub fn delete_policy(self, name: &str, view: &Installation) -> Accepted<()> {
         self.change(view, |draft| draft.inline.remove(name).map(drop).ok_or_else(|| self.no_policy(name)))
     }
 
     /// Sets or removes the permissions boundary of a role or user.
-    pub fn set_boundary(self, arn: Option<&str>, view: &State) -> Accepted<()> {
+    pub fn set_boundary(self, arn: Option<&str>, view: &Installation) -> Accepted<()> {
         self.change(view, |draft| boundary(arn, view).map(|arn| *draft.boundary = arn))
     }
 
     /// Adds and removes tags of a role or user.
-    pub fn retag(self, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+    pub fn retag(self, put: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
         self.change(view, |draft| retag(draft.tags, put, remove))
     }
 
-    fn change(self, view: &State, edit: impl FnOnce(Draft<'_>) -> Result<(), ApiError>) -> Accepted<()> {
+    fn change(
+        self,
+        view: &Installation,
+        edit: impl FnOnce(Draft<'_>) -> Result<(), ApiError>,
+    ) -> Accepted<()> {
         match self {
             Self::Role(name) => {
                 let mut role = super::role(Some(name), view)?.clone();

@@ -9,13 +9,13 @@ use crate::core::error::ApiError;
 use crate::iam::command::Command;
 use crate::iam::entity::InstanceProfile;
 use crate::iam::limits::INSTANCE_PROFILES;
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 /// CreateInstanceProfile.
 pub fn create(
     request: &pb::CreateInstanceProfileRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<InstanceProfile> {
     let name = checked_name("instanceProfileName", request.instance_profile_name(), LONG_NAME_LENGTH)?;
@@ -27,12 +27,12 @@ pub fn create(
 }
 
 /// The instance profile of this name.
-pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a InstanceProfile, ApiError> {
+pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a InstanceProfile, ApiError> {
     view.instance_profile(name).ok_or_else(|| missing(format!("Instance Profile {name} cannot be found.")))
 }
 
 /// DeleteInstanceProfile.
-pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &State) -> Accepted<()> {
+pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let profile = find(request.instance_profile_name(), view)?;
     if profile.role.as_ref().is_some_and(|role| view.role(role).is_some()) {
         return Err(conflict("Cannot delete entity, must remove roles from instance profile first."));
@@ -41,7 +41,7 @@ pub fn delete(request: &pb::DeleteInstanceProfileRequest, view: &State) -> Accep
 }
 
 /// AddRoleToInstanceProfile.
-pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &State) -> Accepted<()> {
+pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let mut profile = find(request.instance_profile_name(), view)?.clone();
     let role = super::role(request.role_name.as_deref(), view)?;
     let earlier = profile.role.replace(role.name.clone()).and_then(|name| view.role(&name));
@@ -50,7 +50,7 @@ pub fn add_role(request: &pb::AddRoleToInstanceProfileRequest, view: &State) -> 
 }
 
 /// RemoveRoleFromInstanceProfile.
-pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &State) -> Accepted<()> {
+pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &Installation) -> Accepted<()> {
     let (name, role) = (request.instance_profile_name(), request.role_name());
     let mut profile = find(name, view)?.clone();
     if profile.role.take().as_deref() != Some(role) {
@@ -60,7 +60,7 @@ pub fn remove_role(request: &pb::RemoveRoleFromInstanceProfileRequest, view: &St
 }
 
 /// Adds and removes tags.
-pub fn retag(name: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+pub fn retag(name: &str, put: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut profile = find(name, view)?.clone();
     super::retag(&mut profile.header.tags, put, remove)?;
     next(profile)

@@ -16,7 +16,7 @@ use crate::iam::command::Command;
 use crate::iam::entity::{ManagedPolicy, Version, split_arn};
 use crate::iam::limits::{POLICIES, POLICY_SIZE, POLICY_VERSIONS};
 use crate::iam::policy::Kind;
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission, Listed};
 
 /// The values of `PolicyUsageFilter`.
@@ -26,7 +26,7 @@ const BOUNDARY: &str = "PermissionsBoundary";
 /// CreatePolicy.
 pub fn create(
     request: &pb::CreatePolicyRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<ManagedPolicy> {
     let name = checked_name("policyName", request.policy_name(), LONG_NAME_LENGTH)?;
@@ -44,14 +44,14 @@ pub fn create(
 }
 
 /// The customer managed or built-in policy with this ARN.
-pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a ManagedPolicy, ApiError> {
+pub fn find<'a>(arn: &str, view: &'a Installation) -> Result<&'a ManagedPolicy, ApiError> {
     account(arn)?;
     view.policy_by_arn(arn)
         .ok_or_else(|| missing(format!("Policy {arn} does not exist or is not attachable.")))
 }
 
 /// ListPolicies.
-pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a State) -> Listed<&'a ManagedPolicy> {
+pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a Installation) -> Listed<&'a ManagedPolicy> {
     let scope = one_of("scope", request.scope.as_deref(), &["All", "AWS", "Local"])?;
     let usage =
         one_of("policyUsageFilter", request.policy_usage_filter.as_deref(), &[PERMISSIONS, BOUNDARY])?;
@@ -77,7 +77,7 @@ pub fn list<'a>(request: &pb::ListPoliciesRequest, view: &'a State) -> Listed<&'
 /// ListEntitiesForPolicy: each identity with its id.
 pub fn entities<'a>(
     request: &pb::ListEntitiesForPolicyRequest,
-    view: &'a State,
+    view: &'a Installation,
 ) -> Listed<(Identity<'a>, &'a String)> {
     let arn = request.policy_arn();
     check_attachable(arn, view)?;
@@ -107,7 +107,7 @@ pub fn entities<'a>(
 }
 
 /// DeletePolicy.
-pub fn delete(request: &pb::DeletePolicyRequest, view: &State) -> Accepted<()> {
+pub fn delete(request: &pb::DeletePolicyRequest, view: &Installation) -> Accepted<()> {
     let policy = editable(request.policy_arn(), view)?;
     if view.is_policy_in_use(request.policy_arn()) {
         return Err(conflict("Cannot delete a policy attached to entities."));
@@ -124,7 +124,7 @@ pub fn delete(request: &pb::DeletePolicyRequest, view: &State) -> Accepted<()> {
 /// CreatePolicyVersion. The result is the changed policy, whose last version is the new one.
 pub fn create_version(
     request: &pb::CreatePolicyVersionRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<ManagedPolicy> {
     let mut policy = editable(request.policy_arn(), view)?;
@@ -151,14 +151,17 @@ pub fn version<'a>(policy: &'a ManagedPolicy, id: &str) -> Result<(&'a u32, &'a 
 }
 
 /// SetDefaultPolicyVersion.
-pub fn set_default_version(request: &pb::SetDefaultPolicyVersionRequest, view: &State) -> Accepted<()> {
+pub fn set_default_version(
+    request: &pb::SetDefaultPolicyVersionRequest,
+    view: &Installation,
+) -> Accepted<()> {
     let mut policy = editable(request.policy_arn(), view)?;
     policy.default_version = *version(&policy, request.version_id())?.0;
     Ok(((), next(policy)))
 }
 
 /// DeletePolicyVersion.
-pub fn delete_version(request: &pb::DeletePolicyVersionRequest, view: &State) -> Accepted<()> {
+pub fn delete_version(request: &pb::DeletePolicyVersionRequest, view: &Installation) -> Accepted<()> {
     let mut policy = editable(request.policy_arn(), view)?;
     let number = *version(&policy, request.version_id())?.0;
     if number == policy.default_version {
@@ -169,14 +172,14 @@ pub fn delete_version(request: &pb::DeletePolicyVersionRequest, view: &State) ->
 }
 
 /// Adds and removes tags.
-pub fn retag(arn: &str, put: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+pub fn retag(arn: &str, put: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut policy = editable(arn, view)?;
     super::retag(&mut policy.header.tags, put, remove)?;
     Ok(((), next(policy)))
 }
 
 /// A policy of this account must exist. Any other can be attached, because AWS has many more than are built in.
-pub(super) fn check_attachable(arn: &str, view: &State) -> Result<(), ApiError> {
+pub(super) fn check_attachable(arn: &str, view: &Installation) -> Result<(), ApiError> {
     if account(arn)? == view.scope().account { find(arn, view).map(drop) } else { Ok(()) }
 }
 
@@ -185,7 +188,7 @@ fn account(arn: &str) -> Result<&str, ApiError> {
     account.ok_or_else(|| ApiError::invalid(format!("ARN {arn} is not valid.")))
 }
 
-fn editable(arn: &str, view: &State) -> Result<ManagedPolicy, ApiError> {
+fn editable(arn: &str, view: &Installation) -> Result<ManagedPolicy, ApiError> {
     let policy = find(arn, view)?;
     if policy.is_built_in {
         return Err(ApiError::new(

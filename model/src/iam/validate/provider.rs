@@ -7,7 +7,7 @@ use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::iam::IdentityProvider;
 use crate::iam::limits::IDENTITY_PROVIDERS;
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 /// Source: IAM API, `CreateOpenIDConnectProvider`.
@@ -18,7 +18,7 @@ const THUMBPRINTS: usize = 5;
 /// CreateOpenIDConnectProvider.
 pub fn create(
     request: &pb::CreateOpenIdConnectProviderRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Accepted<String> {
     let url = request.url();
@@ -54,14 +54,14 @@ pub fn create(
 }
 
 /// The identity provider of an ARN.
-pub fn find<'a>(arn: &str, view: &'a State) -> Result<&'a IdentityProvider, ApiError> {
+pub fn find<'a>(arn: &str, view: &'a Installation) -> Result<&'a IdentityProvider, ApiError> {
     let mut all = view.identity_providers();
     let found = all.find(|provider| view.scope().identity_provider(&provider.place) == arn);
     found.ok_or_else(|| missing(format!("OpenIDConnect Provider not found for arn {arn}")))
 }
 
 /// AddClientIDToOpenIDConnectProvider, RemoveClientIDFromOpenIDConnectProvider and UpdateOpenIDConnectProviderThumbprint.
-pub fn update(arn: &str, view: &State, change: impl FnOnce(&mut IdentityProvider)) -> Accepted<()> {
+pub fn update(arn: &str, view: &Installation, change: impl FnOnce(&mut IdentityProvider)) -> Accepted<()> {
     let mut provider = find(arn, view)?.clone();
     change(&mut provider);
     provider.generation += 1;
@@ -69,14 +69,14 @@ pub fn update(arn: &str, view: &State, change: impl FnOnce(&mut IdentityProvider
 }
 
 /// TagOpenIDConnectProvider and UntagOpenIDConnectProvider.
-pub fn tag(arn: &str, add: &[pb::Tag], remove: &[String], view: &State) -> Accepted<()> {
+pub fn tag(arn: &str, add: &[pb::Tag], remove: &[String], view: &Installation) -> Accepted<()> {
     let mut tags = find(arn, view)?.tags.clone();
     retag(&mut tags, add, remove)?;
     update(arn, view, |provider| provider.tags = tags)
 }
 
 /// DeleteOpenIDConnectProvider.
-pub fn delete(request: &pb::DeleteOpenIdConnectProviderRequest, view: &State) -> Accepted<()> {
+pub fn delete(request: &pb::DeleteOpenIdConnectProviderRequest, view: &Installation) -> Accepted<()> {
     Ok(((), Command::DeleteIdentityProvider(find(request.arn(), view)?.place.clone())))
 }
 

@@ -7,7 +7,7 @@ use super::{checked_name, create_role, missing, role};
 use crate::command::Command;
 use crate::core::error::{ApiError, Exception};
 use crate::iam::built_in;
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 const PATH: &str = "/aws-service-role/";
@@ -25,7 +25,7 @@ const NAMES: [(&str, &str); 5] = [
 /// CreateServiceLinkedRole.
 pub fn create(
     request: &pb::CreateServiceLinkedRoleRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<String> {
     let (path, name) = path_and_name(request).ok_or_else(|| {
@@ -68,7 +68,7 @@ pub fn path_and_name(request: &pb::CreateServiceLinkedRoleRequest) -> Option<(St
 }
 
 /// DeleteServiceLinkedRole. The result is the id of the deletion task.
-pub fn delete(request: &pb::DeleteServiceLinkedRoleRequest, view: &State) -> Accepted<String> {
+pub fn delete(request: &pb::DeleteServiceLinkedRoleRequest, view: &Installation) -> Accepted<String> {
     let role = role(request.role_name.as_deref(), view)?;
     if !role.path.starts_with(PATH) {
         return Err(missing(format!("The role {} is not a service-linked role.", role.name)));

@@ -13,7 +13,7 @@ use crate::iam::limits::{ROLE_INLINE_SIZE, SIMULATED_POLICIES, SIMULATION_PAGE};
 use crate::iam::policy::{
     Attached, Caller, Context, Decision, Document, Kind, Layer, Match, Policies, Position, Request, evaluate,
 };
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Admission, unsupported};
 
 /// The name of the simulated session of a role, and of the simulated user of a group or of custom policies.
@@ -32,7 +32,7 @@ struct Source<'a> {
 /// SimulatePrincipalPolicy.
 pub fn principal(
     request: &pb::SimulatePrincipalPolicyRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Result<pb::SimulatePolicyResponse, ApiError> {
     if !request.policy_exclusion_list.is_empty() {
@@ -60,14 +60,18 @@ pub fn principal(
 /// SimulateCustomPolicy.
 pub fn custom(
     request: &pb::SimulateCustomPolicyRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Result<pb::SimulatePolicyResponse, ApiError> {
     simulate(Source::anonymous(Vec::new(), view), request, view, admission)
 }
 
 /// GetContextKeysForPrincipalPolicy, or GetContextKeysForCustomPolicy if there is no source.
-pub fn context_keys(source: Option<&str>, texts: &[String], view: &State) -> Result<Vec<String>, ApiError> {
+pub fn context_keys(
+    source: Option<&str>,
+    texts: &[String],
+    view: &Installation,
+) -> Result<Vec<String>, ApiError> {
     let inputs = parse("PolicyInputList", texts, Kind::Identity)?;
     let source = source.map(|arn| Source::find(arn, view)).transpose()?;
     let mut policies = source.map(|source| source.policies).unwrap_or_default();
@@ -78,7 +82,7 @@ pub fn context_keys(source: Option<&str>, texts: &[String], view: &State) -> Res
 fn simulate(
     source: Source<'_>,
     request: &pb::SimulateCustomPolicyRequest,
-    view: &State,
+    view: &Installation,
     admission: &Admission,
 ) -> Result<pb::SimulatePolicyResponse, ApiError> {
     check(request, view)?;
@@ -113,7 +117,7 @@ fn simulate(
     })
 }
 
-fn check(request: &pb::SimulateCustomPolicyRequest, view: &State) -> Result<(), ApiError> {
+fn check(request: &pb::SimulateCustomPolicyRequest, view: &Installation) -> Result<(), ApiError> {
     if !request.ordered_organization_policy_input_list.is_empty() {
         return Err(unsupported("OrderedOrganizationPolicyInputList"));
     }
@@ -165,7 +169,7 @@ fn invalid(text: impl Into<String>) -> ApiError {
 
 impl<'a> Source<'a> {
     /// The path in the ARN is optional, and an access key's id stands for its owner.
-    fn find(reference: &str, view: &'a State) -> Result<Self, ApiError> {
+    fn find(reference: &str, view: &'a Installation) -> Result<Self, ApiError> {
         let name = |kind| split_arn(kind, reference).filter(|it| it.0 == view.scope().account).map(|it| it.2);
         if let Some(name) = name("role") {
             let role = super::role(Some(name), view)?;
@@ -209,7 +213,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    fn anonymous(identity: Vec<Attached<'a>>, view: &State) -> Self {
+    fn anonymous(identity: Vec<Attached<'a>>, view: &Installation) -> Self {
         let (arn, policies) =
             (arn("user", "/", SIMULATED, view.scope()), Policies { identity, ..Policies::default() });
         Self { arn, role_arn: None, policies, own_inline: 0, context: Context::default() }

@@ -9,7 +9,7 @@ use super::identity::Identity;
 use super::{group, managed_policy, user};
 use crate::command::Command;
 use crate::iam::access_key::{AccessKey, KeyStatus};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::tests::world::World;
 
 const POLICY: &str = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}}"#;
@@ -74,7 +74,7 @@ fn of_two_conflicting_requests_the_second_is_rejected() {
             assert_eq!(first.level(), 13);
             world.apply(first);
             assert!(world.try_apply(second.clone()).is_err(), "{second:?}");
-            assert_eq!(State::decode_snapshot(&world.state.encode_snapshot()).unwrap(), world.state);
+            assert_eq!(Installation::decode_snapshot(&world.state.encode_snapshot()).unwrap(), world.state);
         }
     }
 }

@@ -12,22 +12,30 @@ use crate::core::error::ApiError;
 use crate::iam::command::Command;
 use crate::iam::entity::{User, split_arn};
 use crate::iam::limits::USERS;
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission};
 
 /// CreateUser.
-pub fn create(request: &pb::CreateUserRequest, view: &State, admission: &mut Admission) -> Accepted<User> {
+pub fn create(
+    request: &pb::CreateUserRequest,
+    view: &Installation,
+    admission: &mut Admission,
+) -> Accepted<User> {
     let user = new(request, view, admission)?;
     Ok((user.clone(), command(Command::PutUser(user))))
 }
 
 /// The user of this name.
-pub fn find<'a>(name: &str, view: &'a State) -> Result<&'a User, ApiError> {
+pub fn find<'a>(name: &str, view: &'a Installation) -> Result<&'a User, ApiError> {
     view.user(name).ok_or_else(|| missing(format!("The user with name {name} cannot be found.")))
 }
 
 /// The user of this name, or else the caller, given as its ARN.
-pub fn named_or_caller<'a>(name: Option<&str>, caller: &str, view: &'a State) -> Result<&'a User, ApiError> {
+pub fn named_or_caller<'a>(
+    name: Option<&str>,
+    caller: &str,
+    view: &'a Installation,
+) -> Result<&'a User, ApiError> {
     let Some(name) = name else {
         let user = split_arn("user", caller).and_then(|(_, _, name)| view.user(name));
         let user = user.filter(|user| view.user_arn(user) == caller);
@@ -39,7 +47,7 @@ pub fn named_or_caller<'a>(name: Option<&str>, caller: &str, view: &'a State) ->
 }
 
 /// UpdateUser.
-pub fn update(request: &pb::UpdateUserRequest, view: &State) -> Accepted<()> {
+pub fn update(request: &pb::UpdateUserRequest, view: &Installation) -> Accepted<()> {
     let old = request.user_name();
     let mut user = find(old, view)?.clone();
     if let Some(name) = request.new_user_name.as_ref().filter(|name| *name != old) {
@@ -53,7 +61,7 @@ pub fn update(request: &pb::UpdateUserRequest, view: &State) -> Accepted<()> {
 }
 
 /// DeleteUser.
-pub fn delete(request: &pb::DeleteUserRequest, view: &State) -> Accepted<()> {
+pub fn delete(request: &pb::DeleteUserRequest, view: &Installation) -> Accepted<()> {
     let user = find(request.user_name(), view)?;
     if view.keys_of(&user.header.name).next().is_some() {
         return Err(conflict("Cannot delete entity, must delete access keys first."));
@@ -67,7 +75,7 @@ pub fn delete(request: &pb::DeleteUserRequest, view: &State) -> Accepted<()> {
 
 pub(super) fn new(
     request: &pb::CreateUserRequest,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Result<User, ApiError> {
     let name = request.user_name();
@@ -93,7 +101,7 @@ pub(super) fn next(old: &str, mut user: User) -> crate::command::Command {
 }
 
 /// A key without a user has the ARN of a user named after it, so no user may take that name.
-fn check_name(name: &str, old: &str, view: &State) -> Result<(), ApiError> {
+fn check_name(name: &str, old: &str, view: &Installation) -> Result<(), ApiError> {
     checked_name("userName", name, NAME_LENGTH)?;
     let users = view.users().map(|user| &user.header.name).filter(|other| *other != old);
     let keys = view.access_keys().filter(|key| key.user.is_none()).map(|key| &key.id);

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use crate::iam::Role;
 use crate::iam::entity::User;
 use crate::iam::policy::{Attached, Context, Document, Policies};
-use crate::state::State;
+use crate::state::Installation;
 
 /// Replaces a permissions boundary that was deleted while it was being set.
 static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
@@ -15,9 +15,9 @@ static DENY_ALL: LazyLock<Document> = LazyLock::new(|| {
     )
 });
 
-// === impl State ===
+// === impl Installation ===
 
-impl State {
+impl Installation {
     /// The version in effect of a customer managed or built-in policy.
     pub fn managed_policy<'a>(&'a self, arn: &'a str) -> Option<Attached<'a>> {
         Some(Attached { name: arn, document: self.policy_by_arn(arn)?.document()? })

@@ -6,6 +6,7 @@ use crate::core::id::Ids;
 use crate::core::time::Timestamp;
 use crate::elbv2::address::Pool;
 use crate::logs::Position;
+use crate::state::Installation;
 
 const NOW: Timestamp = Timestamp::from_unix_ms(1_700_000_000_000);
 
@@ -18,17 +19,18 @@ fn admission() -> Admission {
         pool: Pool::default(),
         domain: String::new(),
         has_issuer: false,
+        installation: std::sync::Arc::default(),
     }
 }
 
-fn apply(state: &mut State, command: Command) {
+fn apply(state: &mut Installation, command: Command) {
     let envelope = Envelope { command, issued_at: NOW, traceparent: None };
     let revision = state.revision() + 1;
     state.apply(revision, &envelope).reply.expect("applied");
 }
 
-fn with_group(name: &str) -> State {
-    let mut state = State::default();
+fn with_group(name: &str) -> Installation {
+    let mut state = Installation::default();
     let request = pb::CreateLogGroupRequest { log_group_name: Some(name.into()), ..Default::default() };
     let ((), command) = create(&request, &state, &mut admission()).expect("accepted");
     apply(&mut state, command);

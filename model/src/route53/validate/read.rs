@@ -5,14 +5,14 @@ use berth_proto::route53::v1 as pb;
 use crate::core::error::{ApiError, Route53Error};
 use crate::core::time::Timestamp;
 use crate::route53::{Vpc, Zone, name_servers, record, short_id};
-use crate::state::State;
+use crate::state::Installation;
 
 /// The largest pages. Source: Route 53 API, `MaxItems`.
 const ZONES_PER_PAGE: usize = 100;
 const RECORDS_PER_PAGE: usize = 300;
 
 /// A zone as the API shows it.
-pub fn zone(zone: &Zone, view: &State) -> pb::HostedZone {
+pub fn zone(zone: &Zone, view: &Installation) -> pb::HostedZone {
     pb::HostedZone {
         id: Some(format!("/hostedzone/{}", zone.id)),
         name: Some(record::shown(&zone.name)),
@@ -26,7 +26,7 @@ pub fn zone(zone: &Zone, view: &State) -> pb::HostedZone {
 }
 
 /// GetHostedZone.
-pub fn get(id: &str, view: &State) -> Result<pb::GetHostedZoneResponse, ApiError> {
+pub fn get(id: &str, view: &Installation) -> Result<pb::GetHostedZoneResponse, ApiError> {
     let found = view.route53().zone(id)?;
     let vpc = |vpc: &Vpc| pb::Vpc { vpc_region: Some(vpc.region.clone()), vpc_id: Some(vpc.id.clone()) };
     Ok(pb::GetHostedZoneResponse {
@@ -62,7 +62,7 @@ pub fn get_change(id: &str, now: Timestamp) -> Result<pb::ChangeInfo, ApiError> 
 /// ListHostedZones.
 pub fn list(
     request: &pb::ListHostedZonesRequest,
-    view: &State,
+    view: &Installation,
 ) -> Result<pb::ListHostedZonesResponse, ApiError> {
     if !["", "PrivateHostedZone"].contains(&request.hosted_zone_type()) {
         return Err(ApiError::invalid("HostedZoneType must be PrivateHostedZone."));
@@ -85,7 +85,7 @@ pub fn list(
 /// ListHostedZonesByName.
 pub fn list_by_name(
     request: &pb::ListHostedZonesByNameRequest,
-    view: &State,
+    view: &Installation,
 ) -> Result<pb::ListHostedZonesByNameResponse, ApiError> {
     let first = (start(request.dns_name()), short_id(request.hosted_zone_id()));
     let keyed = view.route53().zones().map(|zone| ((record::reversed(&zone.name), zone.id.as_str()), zone));
@@ -106,7 +106,7 @@ pub fn list_by_name(
 /// ListHostedZonesByVPC.
 pub fn list_by_vpc(
     request: &pb::ListHostedZonesByVpcRequest,
-    view: &State,
+    view: &Installation,
 ) -> Result<pb::ListHostedZonesByVpcResponse, ApiError> {
     let vpc = Vpc { region: request.vpc_region().to_owned(), id: request.vpc_id().to_owned() };
     let wanted =
@@ -127,7 +127,7 @@ pub fn list_by_vpc(
 /// ListResourceRecordSets.
 pub fn list_records(
     request: &pb::ListResourceRecordSetsRequest,
-    view: &State,
+    view: &Installation,
 ) -> Result<pb::ListResourceRecordSetsResponse, ApiError> {
     let zone = view.route53().zone(request.hosted_zone_id())?;
     let (name, kind) = (request.start_record_name(), request.start_record_type());
@@ -148,7 +148,7 @@ pub fn list_records(
 }
 
 /// The tags of one resource.
-pub fn tags(kind: &str, id: &str, view: &State) -> Result<pb::ResourceTagSet, ApiError> {
+pub fn tags(kind: &str, id: &str, view: &Installation) -> Result<pb::ResourceTagSet, ApiError> {
     check_type(kind)?;
     let zone = view.route53().zone(id)?;
     let tag =

@@ -11,7 +11,7 @@ use crate::core::wire::Wire;
 use crate::iam::policy::{Document, Kind};
 use crate::s3::limits::{KEY_BYTES, LIFECYCLE_RULES, POLICY_BYTES, RULE_ID_BYTES};
 use crate::s3::{Action, Bucket, Setting, view};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
 /// The region in which S3 accepts a repeated CreateBucket.
@@ -23,7 +23,7 @@ const OWNERSHIPS: [&str; 3] = ["BucketOwnerEnforced", "BucketOwnerPreferred", "O
 pub type Parse = fn(&pb::BucketSettings) -> Result<Setting, ApiError>;
 
 /// CreateBucket. The request names its region.
-pub fn create(request: &pb::CreateBucketRequest, view: &State, now: Timestamp) -> Decided<()> {
+pub fn create(request: &pb::CreateBucketRequest, view: &Installation, now: Timestamp) -> Decided<()> {
     let (name, region) = (&request.bucket_name, &request.location_constraint);
     check_name(name)?;
     check_tags(&request.tags)?;
@@ -49,12 +49,12 @@ pub fn create(request: &pb::CreateBucketRequest, view: &State, now: Timestamp) -
 }
 
 /// DeleteBucket.
-pub fn delete(name: &str, view: &State) -> Accepted<()> {
+pub fn delete(name: &str, view: &Installation) -> Accepted<()> {
     Ok(((), command(name, Action::Delete, view)?))
 }
 
 /// A bucket as HeadBucket and ListBuckets return it.
-pub fn describe(name: &str, bucket: &Bucket, view: &State) -> pb::Bucket {
+pub fn describe(name: &str, bucket: &Bucket, view: &Installation) -> pb::Bucket {
     pb::Bucket {
         name: name.to_owned(),
         region: bucket.region.clone(),
@@ -89,7 +89,10 @@ pub fn action_of(setting: &str) -> Option<&'static str> {
 }
 
 /// GetBucketSetting. A setting that cannot be changed has no field.
-pub fn setting(request: &pb::GetBucketSettingRequest, view: &State) -> Result<pb::BucketSettings, ApiError> {
+pub fn setting(
+    request: &pb::GetBucketSettingRequest,
+    view: &Installation,
+) -> Result<pb::BucketSettings, ApiError> {
     action_of(&request.setting).ok_or_else(|| ApiError::invalid("A bucket has no such setting."))?;
     let bucket = view.s3().bucket(&request.bucket_name)?;
     let (stored, mut one) = (&bucket.settings, pb::BucketSettings::default());
@@ -109,12 +112,12 @@ pub fn setting(request: &pb::GetBucketSettingRequest, view: &State) -> Result<pb
 }
 
 /// The calls that change or delete one setting.
-pub fn configure(bucket: &str, setting: Setting, view: &State) -> Accepted<()> {
+pub fn configure(bucket: &str, setting: Setting, view: &Installation) -> Accepted<()> {
     Ok(((), command(bucket, Action::Configure(setting), view)?))
 }
 
 /// PutBucketAcl, which accepts only what every bucket has.
-pub fn acl(request: &pb::PutBucketSettingRequest, view: &State) -> Result<(), ApiError> {
+pub fn acl(request: &pb::PutBucketSettingRequest, view: &Installation) -> Result<(), ApiError> {
     view.s3().bucket(&request.bucket_name)?;
     check_acl(request.settings.as_ref().map_or("", |settings| &settings.acl))
 }

@@ -7,10 +7,13 @@ use berth_proto::s3::v1 as pb;
 use super::object::describe;
 use crate::core::error::ApiError;
 use crate::s3::limits::KEYS_PER_CALL;
-use crate::state::State;
+use crate::state::Installation;
 
 /// ListObjects. A common prefix counts as one entry, and a page that ends with one continues after all its keys.
-pub fn objects(request: &pb::ListObjectsRequest, view: &State) -> Result<pb::ListObjectsResponse, ApiError> {
+pub fn objects(
+    request: &pb::ListObjectsRequest,
+    view: &Installation,
+) -> Result<pb::ListObjectsResponse, ApiError> {
     let bucket = view.s3().bucket(&request.bucket_name)?;
     let limit = request.max_keys.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(KEYS_PER_CALL);
     let (prefix, after) = (request.prefix.as_str(), request.start_after.as_str());

@@ -12,7 +12,7 @@ use crate::core::wire::Wire;
 use crate::s3::check::{check_size, precondition_failed};
 use crate::s3::limits::{ENTRY_BYTES, KEYS_PER_CALL, PART_ENTRY_BYTES};
 use crate::s3::{Action, Object, UploadedPart, Write};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Decided};
 
 /// What a read returns.
@@ -38,7 +38,7 @@ pub fn describe(key: &str, object: &Object) -> pb::Object {
 }
 
 /// GetObject and HeadObject.
-pub fn select<'a>(request: &pb::GetObjectRequest, view: &'a State) -> Result<Selection<'a>, ApiError> {
+pub fn select<'a>(request: &pb::GetObjectRequest, view: &'a Installation) -> Result<Selection<'a>, ApiError> {
     let object = view.s3().bucket(&request.bucket_name)?.object(&request.key)?;
     let is_not_modified = !is_modified(object, request.conditions.as_ref())?;
     let selected = match (request.part_number, &request.range) {
@@ -66,7 +66,7 @@ pub fn select<'a>(request: &pb::GetObjectRequest, view: &'a State) -> Result<Sel
 }
 
 /// The source of a copy, if it meets the request's conditions.
-pub fn source<'a>(source: &pb::CopySource, view: &'a State) -> Result<&'a Object, ApiError> {
+pub fn source<'a>(source: &pb::CopySource, view: &'a Installation) -> Result<&'a Object, ApiError> {
     let object = view.s3().bucket(&source.bucket_name)?.object(&source.key)?;
     if is_modified(object, source.conditions.as_ref())? { Ok(object) } else { Err(precondition_failed()) }
 }
@@ -84,7 +84,7 @@ pub fn resolve(range: &pb::Range, size: u64) -> Result<Range<u64>, ApiError> {
 }
 
 /// What can be checked of PutObject before its bytes are received.
-pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &State) -> Result<(), ApiError> {
+pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &Installation) -> Result<(), ApiError> {
     check_new(&request.key, request.attributes.as_ref(), &request.server_side_encryption, &request.acl)?;
     check_content(request.content.as_ref())?;
     check_size(size)?;
@@ -99,7 +99,7 @@ pub fn check_put(request: &pb::PutObjectRequest, size: u64, view: &State) -> Res
 pub fn put(
     request: &pb::PutObjectRequest,
     (stored, sealed_key): (UploadedPart, Vec<u8>),
-    view: &State,
+    view: &Installation,
     now: Timestamp,
 ) -> Accepted<pb::Object> {
     let object = Object {
@@ -118,7 +118,7 @@ pub fn put(
 pub fn copy(
     request: &pb::CopyObjectRequest,
     reseal: impl FnOnce(&pb::CopySource, &Object) -> Result<Vec<u8>, ApiError>,
-    view: &State,
+    view: &Installation,
     now: Timestamp,
 ) -> Accepted<pb::Object> {
     check_new(&request.key, request.attributes.as_ref(), &request.server_side_encryption, &request.acl)?;
@@ -144,7 +144,7 @@ pub fn copy(
 }
 
 /// DeleteObject and DeleteObjects.
-pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &State) -> Decided<()> {
+pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &Installation) -> Decided<()> {
     if !(1..=KEYS_PER_CALL).contains(&keys.len()) {
         return Err(ApiError::invalid(format!("One request can delete 1 to {KEYS_PER_CALL} objects.")));
     }
@@ -159,7 +159,7 @@ pub fn delete(bucket: &str, keys: &[String], if_match: Option<&str>, view: &Stat
 }
 
 /// PutObjectTagging and DeleteObjectTagging.
-pub fn tag(bucket: &str, key: &str, tags: &BTreeMap<String, String>, view: &State) -> Accepted<()> {
+pub fn tag(bucket: &str, key: &str, tags: &BTreeMap<String, String>, view: &Installation) -> Accepted<()> {
     check_key(key)?;
     check_object_tags(tags)?;
     Ok(((), command(bucket, Action::TagObject { key: key.to_owned(), tags: tags.clone() }, view)?))
@@ -178,7 +178,7 @@ pub(super) fn write(
     object: Object,
     conditions: Option<&pb::Conditions>,
     copy_of: Option<(String, String)>,
-    view: &State,
+    view: &Installation,
 ) -> Accepted<pb::Object> {
     let (if_match, if_absent) = write_conditions(conditions)?;
     let described = describe(key, &object);

@@ -175,11 +175,12 @@ fn a_rotation_reseals_the_keys_of_objects_and_uploads() {
     let mut world = world();
     write(&mut world, "a", 1);
     start(&mut world, "b", &[]);
-    let resealed = sealed_values(&world.state)
+    let resealed = sealed_values(&world.state, &world.state)
         .map(|value| Resealed { record: value.record, old_prefix: "old".into(), sealed: "new key".into() })
         .collect();
     world.apply(host::validate::command(host::Command::Reseal(resealed)));
-    let found: Vec<_> = sealed_values(&world.state).map(|value| (value.subject, value.sealed)).collect();
+    let found: Vec<_> =
+        sealed_values(&world.state, &world.state).map(|value| (value.subject, value.sealed)).collect();
     assert_eq!(found, ["s3://files/a", "s3://files/b"].map(|subject| (subject.to_owned(), &b"new key"[..])));
 }
 

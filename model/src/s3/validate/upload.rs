@@ -9,14 +9,14 @@ use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::s3::limits::{PART_ENTRY_BYTES, PART_NUMBER, SMALLEST_PART_BYTES};
 use crate::s3::{Action, Object, Upload, UploadedPart};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::{Accepted, Admission, Decided};
 
 /// CreateMultipartUpload.
 pub fn create(
     request: &pb::CreateMultipartUploadRequest,
     sealed_key: Vec<u8>,
-    view: &State,
+    view: &Installation,
     admission: &mut Admission,
 ) -> Accepted<pb::Upload> {
     check_new(&request.key, request.attributes.as_ref(), &request.server_side_encryption, &request.acl)?;
@@ -35,7 +35,7 @@ pub fn create(
 }
 
 /// The upload that a request names. The key must be its own, because permissions are checked for that key.
-pub fn find<'a>(request: &pb::UploadRequest, view: &'a State) -> Result<&'a Upload, ApiError> {
+pub fn find<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Result<&'a Upload, ApiError> {
     let upload = view.s3().bucket(&request.bucket_name)?.upload(&request.upload_id)?;
     if upload.request.key != request.key {
         return Err(ApiError::new(
@@ -51,7 +51,7 @@ pub fn check_part<'a>(
     request: &pb::UploadRequest,
     (number, size): (u32, u64),
     content: Option<&pb::Content>,
-    view: &'a State,
+    view: &'a Installation,
 ) -> Result<&'a Upload, ApiError> {
     if !(1..=PART_NUMBER).contains(&number) {
         return Err(ApiError::invalid(format!(
@@ -77,7 +77,7 @@ pub fn put_part(
     request: &pb::UploadRequest,
     number: u32,
     part: UploadedPart,
-    view: &State,
+    view: &Installation,
 ) -> Accepted<pb::Part> {
     let described = describe_part(number, &part);
     let action = Action::PutPart { id: request.upload_id.clone(), number, part };
@@ -85,7 +85,7 @@ pub fn put_part(
 }
 
 /// The object that an earlier CompleteMultipartUpload created, if the key still has it.
-pub fn completed<'a>(request: &pb::UploadRequest, view: &'a State) -> Option<&'a Object> {
+pub fn completed<'a>(request: &pb::UploadRequest, view: &'a Installation) -> Option<&'a Object> {
     let object = view.s3().bucket(&request.bucket_name).ok()?.object(&request.key).ok()?;
     (object.upload_id.as_ref() == Some(&request.upload_id)).then_some(object)
 }
@@ -130,7 +130,7 @@ pub fn listed<'a>(
 pub fn complete(
     request: &pb::CompleteMultipartUploadRequest,
     etag: &str,
-    view: &State,
+    view: &Installation,
     now: Timestamp,
 ) -> Decided<pb::Object> {
     let named = request.upload.clone().unwrap_or_default();
@@ -153,19 +153,22 @@ pub fn complete(
 }
 
 /// AbortMultipartUpload.
-pub fn abort(request: &pb::UploadRequest, view: &State) -> Accepted<()> {
+pub fn abort(request: &pb::UploadRequest, view: &Installation) -> Accepted<()> {
     find(request, view)?;
     Ok(((), command(&request.bucket_name, Action::AbortUploads(vec![request.upload_id.clone()]), view)?))
 }
 
 /// ListParts.
-pub fn parts(request: &pb::UploadRequest, view: &State) -> Result<pb::ListPartsResponse, ApiError> {
+pub fn parts(request: &pb::UploadRequest, view: &Installation) -> Result<pb::ListPartsResponse, ApiError> {
     let parts = find(request, view)?.parts.iter().map(|(number, part)| describe_part(*number, part));
     Ok(pb::ListPartsResponse { parts: parts.collect() })
 }
 
 /// ListMultipartUploads, by key and id.
-pub fn list(request: &pb::BucketRequest, view: &State) -> Result<pb::ListMultipartUploadsResponse, ApiError> {
+pub fn list(
+    request: &pb::BucketRequest,
+    view: &Installation,
+) -> Result<pb::ListMultipartUploadsResponse, ApiError> {
     let uploads = view.s3().bucket(&request.bucket_name)?.uploads.iter();
     let mut uploads: Vec<_> = uploads.map(|(id, upload)| describe_upload(id, upload)).collect();
     uploads.sort_by(|one, other| one.key.cmp(&other.key));

@@ -202,7 +202,8 @@ mod tests {
         ];
         for (rest, expected) in rows {
             let arn = format!("arn:aws:secretsmanager:{rest}");
-            let found = resolve(&arn, &home.where_is(&arn, &home)).map(|value| value.sealed[0]);
+            let found =
+                resolve(&arn, &home.where_is(&arn, &home.in_region(None))).map(|value| value.sealed[0]);
             match (found, expected) {
                 (Err(text), Err(end)) => assert!(text.ends_with(end), "{arn}: {text}"),
                 (found, expected) => assert_eq!(found, expected.map_err(str::to_owned), "{arn}"),

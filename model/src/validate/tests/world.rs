@@ -10,7 +10,7 @@ use crate::core::id::{Ids, InstanceId, TaskDefinitionKey};
 use crate::core::time::Timestamp;
 use crate::ecs;
 use crate::elbv2::address::Pool;
-use crate::state::{State, invariant};
+use crate::state::{Installation, invariant};
 use crate::validate::Admission;
 
 /// Attributes that an agent with Docker offers.
@@ -27,7 +27,7 @@ const ATTRIBUTES: [&str; 9] = [
 ];
 
 pub(crate) struct World {
-    pub(crate) state: State,
+    pub(crate) state: Installation,
     /// Addresses that load balancers may get.
     pub(crate) pool: Pool,
     /// Whether there is an ACME server.
@@ -39,7 +39,7 @@ impl World {
     /// The cluster `default`, without instances.
     pub(crate) fn new() -> Self {
         let mut world = Self {
-            state: State::default(),
+            state: Installation::default(),
             ids: Ids::from_seed(1),
             pool: Pool::default(),
             has_issuer: false,
@@ -57,6 +57,7 @@ impl World {
             pool: self.pool.clone(),
             domain: "berth.example".into(),
             has_issuer: self.has_issuer,
+            installation: self.state.clone().into(),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::{self, lease};
 use crate::fixture::{self, Dice, Machine, service_key};
 use crate::plan::Policy;
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::validate::tests::json::message;
 use crate::validate::tests::world::{World, verdict, with};
 use crate::validate::{Accepted, Admission};
@@ -368,7 +368,7 @@ fn no_sequence_of_events_gives_a_volume_two_writers_or_one_on_another_host() {
         cluster.run();
         assert!(cluster.only("db").is_running(), "seed {seed}");
         let state = &cluster.machine.state;
-        assert!(State::decode_snapshot(&state.encode_snapshot()).unwrap() == *state);
+        assert!(Installation::decode_snapshot(&state.encode_snapshot()).unwrap() == *state);
     }
 }
 

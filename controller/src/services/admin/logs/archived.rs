@@ -10,7 +10,7 @@ use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::Task;
 use berth_model::logs::Position;
 use berth_model::logs::limits::LOG_EVENTS_PER_ANSWER;
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State, View};
 use berth_proto::agent::v1::LogChunk;
 use berth_proto::ecs::v1 as ecs;
 use berth_proto::peer::v1 as peer;
@@ -72,7 +72,7 @@ pub(super) fn place(
     container: &ecs::ContainerDefinition,
     task: &Task,
     regions: &Regions,
-    view: &View,
+    view: &RegionView,
     whole: &View,
 ) -> Option<Place> {
     let log = container.log_configuration.as_ref()?;
@@ -80,7 +80,7 @@ pub(super) fn place(
         return None;
     }
     let option = |name: &str| log.options.get(name).map(String::as_str).filter(|value| !value.is_empty());
-    let home: View = match regions.choose(option("awslogs-region").unwrap_or_default()) {
+    let home: RegionView = match regions.choose(option("awslogs-region").unwrap_or_default()) {
         Some(Chosen(region)) => whole.in_region(region.as_ref()),
         None => Arc::clone(view),
     };

@@ -196,8 +196,8 @@ impl Calls {
             Err(error) => return Ok(Some(format!("list failed: {}", failure(&error).message))),
         };
         // A stale view must not make a new machine an orphan.
-        let whole = self.shared.linearized_view(None).await?;
-        let knows = |view: &berth_model::state::State, id: &str| {
+        let whole = self.shared.installation().await?;
+        let knows = |view: &berth_model::state::Installation, id: &str| {
             view.every_region().any(|region| region.asg().machine(id).is_some())
         };
         // Nor is a machine an orphan that was deleted during the call.

@@ -13,7 +13,7 @@ use berth_model::command::Command;
 use berth_model::core::id::Region;
 use berth_model::core::time::Timestamp;
 use berth_model::host::{self, validate};
-use berth_model::state::{State, View};
+use berth_model::state::{Installation, View};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
@@ -58,7 +58,7 @@ struct Job {
 // === impl Work ===
 
 impl Work {
-    fn due(machine: &Machine, whole: &State, now: Timestamp) -> Option<Self> {
+    fn due(machine: &Machine, whole: &Installation, now: Timestamp) -> Option<Self> {
         let has_tokens = || machine.join_tokens.iter().any(|id| whole.hosts().token(id).is_some());
         let work = match machine.phase {
             Phase::Planned | Phase::Creating => machine.is_active().then_some(Self::Create),

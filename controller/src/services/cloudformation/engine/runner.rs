@@ -9,7 +9,7 @@ use std::time::Duration;
 use berth_model::cloudformation::{Command, Definition, Edit, Origin, Phase, Stack, Stage};
 use berth_model::core::error::ApiError;
 use berth_model::core::id::Region;
-use berth_model::state::View;
+use berth_model::state::RegionView;
 use berth_stack::blueprint::Blueprint;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -103,7 +103,7 @@ impl Runner {
         }
     }
 
-    async fn blueprint(&mut self, stack: &Stack, key: &DataKey, view: &View) -> Evaluated {
+    async fn blueprint(&mut self, stack: &Stack, key: &DataKey, view: &RegionView) -> Evaluated {
         let definition = stack.definition.as_ref().ok_or("The stack has no template.")?;
         if let Some((_, result)) = self.evaluated.as_ref().filter(|(known, _)| Arc::ptr_eq(known, definition))
         {
@@ -176,7 +176,13 @@ impl Runner {
     }
 
     /// Makes the calls of all steps that are due. While a phase stops, only creations finish, so that nothing is left unrecorded.
-    fn call(&mut self, stack: &Arc<Stack>, key: &DataKey, blueprint: Option<&Arc<Blueprint>>, view: &View) {
+    fn call(
+        &mut self,
+        stack: &Arc<Stack>,
+        key: &DataKey,
+        blueprint: Option<&Arc<Blueprint>>,
+        view: &RegionView,
+    ) {
         let Some(operation) = stack.running() else { return };
         let now = Instant::now();
         for resource in stack.resources.values().chain(stack.retired.values()) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_model::events::outbox::Origin;
 use berth_model::events::{DEFAULT_BUS, RuleKey};
-use berth_model::state::State;
+use berth_model::state::Installation;
 
 use super::load_balancers::number;
 use super::points::Points;
@@ -19,12 +19,12 @@ pub(super) struct Invocations(Option<Counts>);
 // === impl Invocations ===
 
 impl Invocations {
-    pub(super) fn meet(&mut self, view: &State) {
+    pub(super) fn meet(&mut self, view: &Installation) {
         self.0.get_or_insert_with(|| counts(view));
     }
 
     /// Adds what is new. As on AWS, a minute without invocations has no data point.
-    pub(super) fn tell(&mut self, points: &mut Points, view: &State) {
+    pub(super) fn tell(&mut self, points: &mut Points, view: &Installation) {
         let (before, now) = (self.0.take().unwrap_or_default(), counts(view));
         for (key, totals) in &now {
             let (region, rule) = key;
@@ -42,7 +42,7 @@ impl Invocations {
     }
 }
 
-fn counts(view: &State) -> Counts {
+fn counts(view: &Installation) -> Counts {
     let mut counts = Counts::new();
     for region in view.every_region() {
         for (origin, status) in region.events().outbox.statuses() {

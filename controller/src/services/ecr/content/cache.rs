@@ -9,7 +9,7 @@ use berth_model::core::error::{ApiError, EcrError};
 use berth_model::ecr::limits::CACHE_FRESHNESS;
 use berth_model::ecr::manifest::Manifest;
 use berth_model::ecr::{Command, PutImage, Reference, name};
-use berth_model::state::{State, View};
+use berth_model::state::{RegionView, State};
 use berth_process::shutdown::OnError;
 use futures::future::{BoxFuture, FutureExt as _};
 use tokio::sync::oneshot;
@@ -36,10 +36,10 @@ impl Content {
     /// Returns a state that has the manifest, if a cache rule covers the repository.
     pub(in crate::services::ecr) async fn cache_manifest(
         &self,
-        view: View,
+        view: RegionView,
         repository: &str,
         reference: &Reference,
-    ) -> Result<View, Error> {
+    ) -> Result<RegionView, Error> {
         if view.ecr().cache_rule(repository).is_none() {
             return Ok(view);
         }
@@ -60,10 +60,10 @@ impl Content {
     /// Returns a state that has the layer, if a cached image refers to it.
     pub(super) async fn cache_layer(
         &self,
-        view: View,
+        view: RegionView,
         repository: &str,
         digest: &Digest,
-    ) -> Result<View, Error> {
+    ) -> Result<RegionView, Error> {
         if self.missing_layer(&view, repository, digest).await.is_none() {
             return Ok(view);
         }
@@ -104,7 +104,11 @@ impl Content {
     }
 
     /// Waits for other fetches with this key, and then runs `fetch` to its end, even if the caller leaves.
-    async fn once(&self, key: String, fetch: BoxFuture<'static, Result<View, Error>>) -> Result<View, Error> {
+    async fn once(
+        &self,
+        key: String,
+        fetch: BoxFuture<'static, Result<RegionView, Error>>,
+    ) -> Result<RegionView, Error> {
         let turn = self.0.fetches.lock(key).await;
         let (sender, result) = oneshot::channel();
         let token = self.0.parts.shutdown.token().clone();
@@ -123,10 +127,10 @@ impl Content {
 
     async fn fetch_manifest(
         self,
-        view: View,
+        view: RegionView,
         repository: String,
         reference: Reference,
-    ) -> Result<View, Error> {
+    ) -> Result<RegionView, Error> {
         let view = self.0.parts.consensus.view().in_region(view.region());
         if self.cached(&view, &repository, &reference).await == Cached::Fresh {
             return Ok(view);
@@ -149,7 +153,12 @@ impl Content {
         self.propose(&view, Command::PutImage(Box::new(put))).await
     }
 
-    async fn fetch_layer(self, view: View, repository: String, digest: Digest) -> Result<View, Error> {
+    async fn fetch_layer(
+        self,
+        view: RegionView,
+        repository: String,
+        digest: Digest,
+    ) -> Result<RegionView, Error> {
         let view = self.0.parts.consensus.view().in_region(view.region());
         let size = self.missing_layer(&view, &repository, &digest).await;
         let Some((size, (rule, name))) = size.zip(view.ecr().cache_rule(&repository)) else {

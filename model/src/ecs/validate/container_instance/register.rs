@@ -14,7 +14,7 @@ use crate::ecs::attribute::Attributes;
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
 use crate::ecs::resource::{Capacity, PortSet, Requirements};
 use crate::ecs::view::name;
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::validate::{Accepted, Admission, unsupported};
 
 /// RegisterContainerInstance.
@@ -81,7 +81,7 @@ pub fn from_hello(
 /// `whole` is the state of all regions.
 pub fn place(
     hello: &agent::Hello,
-    whole: &State,
+    whole: &Installation,
     addressing: &Addressing,
 ) -> Result<Option<Place>, ApiError> {
     let id = id_of(hello)?;

@@ -74,6 +74,7 @@ impl World {
             pool: Pool::default(),
             domain: String::new(),
             has_issuer: false,
+            installation: std::sync::Arc::default(),
         }
     }
 
@@ -131,7 +132,7 @@ impl World {
                 self.machine.must(command);
             }
             if self.machine.revision == revision {
-                return assert_eq!(invariant::check(self.view()), Vec::<String>::new());
+                return assert_eq!(invariant::check(&self.machine.state), Vec::<String>::new());
             }
         }
         panic!("the planners never come to rest");

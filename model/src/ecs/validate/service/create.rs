@@ -21,7 +21,7 @@ use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::validate::gateway::route;
 use crate::ecs::validate::launch::{self, Launch, Launched};
 use crate::ecs::view::{fargate, name};
-use crate::state::State;
+use crate::state::{Installation, State};
 use crate::validate::draft::Draft;
 use crate::validate::{Accepted, Admission};
 use crate::volume;
@@ -266,7 +266,7 @@ fn build(
         network_configuration: launch::echo(request.network_configuration.as_ref()),
         load_balancers: request.load_balancers.clone(),
         service_registries: request.service_registries.clone(),
-        role_arn: role_arn(request.role(), view)?,
+        role_arn: role_arn(request.role(), &admission.installation)?,
         service_connect_configuration: connected,
         restart_policy: restart_policy(request.restart_policy, !is_daemon && controller == Controller::Ecs)?,
         health_check_grace_period_seconds: Some(request.health_check_grace_period_seconds()),
@@ -315,7 +315,7 @@ fn build(
 }
 
 /// The ARN of the role that is given by name, path or ARN. It has no effect: Berth registers targets itself.
-fn role_arn(role: &str, view: &State) -> Result<Option<String>, ApiError> {
+fn role_arn(role: &str, view: &Installation) -> Result<Option<String>, ApiError> {
     if role.len() > ROLE_LENGTH || !role.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(ApiError::invalid("role must be the name or the ARN of a role."));
     }

@@ -49,7 +49,7 @@ pub fn run(request: &pb::RunTaskRequest, view: &State, admission: &mut Admission
     let count = task_count(request)?;
     let template = of_run(request, cluster).template(&cluster.name, view, admission)?;
     let cluster = &cluster.name;
-    let token = token::Call::of(request, cluster, view)?;
+    let token = token::Call::of(request, cluster, view, &admission.installation)?;
     if let Some(call) = token {
         let started = call.started(view, cluster)?;
         if !started.is_empty() {

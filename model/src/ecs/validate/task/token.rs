@@ -14,7 +14,7 @@ use crate::core::arn::fnv128;
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::{ClusterName, Ids, TaskId};
 use crate::ecs::limits::TASKS_PER_RUN;
-use crate::state::State;
+use crate::state::{Installation, State};
 
 /// Source: ECS API, `RunTask.clientToken`.
 const TOKEN_LENGTH: usize = 64;
@@ -36,6 +36,7 @@ impl Call {
         request: &pb::RunTaskRequest,
         cluster: &ClusterName,
         view: &State,
+        installation: &Installation,
     ) -> Result<Option<Self>, ApiError> {
         let Some(token) = request.client_token.as_deref().filter(|token| !token.is_empty()) else {
             return Ok(None);
@@ -46,7 +47,9 @@ impl Call {
             )));
         }
         let region = view.region().map(|region| format!("\0{region}")).unwrap_or_default();
-        let name = format!("{}\0{cluster}\0{token}{region}", view.cluster_id());
+        // Other regions never included the id. A retry must get the same tasks across an upgrade.
+        let id = if view.region().is_none() { installation.cluster_id() } else { "" };
+        let name = format!("{id}\0{cluster}\0{token}{region}");
         let parameters = spread(fnv128(&request.encode_to_vec())) >> 64;
         Ok(Some(Self { token: fnv128(name.as_bytes()), parameters }))
     }

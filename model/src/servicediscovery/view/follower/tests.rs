@@ -8,6 +8,7 @@ use super::*;
 use crate::ec2::network::Block;
 use crate::fixture::Dice;
 use crate::servicediscovery::view::table::{Update, add_replaced, merge, set_key};
+use crate::state::Installation;
 
 mod world;
 
@@ -42,7 +43,7 @@ impl Agent {
 }
 
 /// The names from scratch, with the clients that proxies admit.
-fn expected(view: &State) -> wire::Names {
+fn expected(view: &Installation) -> wire::Names {
     let mut names = dns::Names::of(view).with_balancers(view, DOMAIN).whole();
     view.route53().add_news(&route53::Tables::default(), &view.scope().region, &mut names);
     let listeners = connect::listeners(view).0;
@@ -88,7 +89,7 @@ fn meaning(mut names: wire::Names) -> wire::Names {
     names
 }
 
-fn fresh(view: &State) -> Table {
+fn fresh(view: &Installation) -> Table {
     let mut follower = Follower::new(DOMAIN);
     follower.follow(view, view.route53());
     follower.table

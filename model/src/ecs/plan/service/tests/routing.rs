@@ -60,6 +60,7 @@ impl World {
             pool: Default::default(),
             domain: String::new(),
             has_issuer: false,
+            installation: std::sync::Arc::default(),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::fixture::{self, Dice, Machine};
 use crate::route53;
 use crate::servicediscovery::view::alias;
 use crate::servicediscovery::{Instance, Kind, Name, Namespace, Records};
-use crate::state::State;
+use crate::state::Installation;
 use crate::validate::tests::json::message;
 
 const TASKS: u8 = 10;
@@ -30,7 +30,7 @@ const GROUPS: u64 = 3;
 const HOSTS: u64 = 3;
 
 pub(super) struct World {
-    pub(super) state: State,
+    pub(super) state: Installation,
     definition: TaskDefinition,
 }
 
@@ -137,7 +137,7 @@ impl World {
     fn rebuild_index(&mut self) {
         let mut copy = self.state.clone();
         copy.rebuild_index();
-        self.state.index = copy.index;
+        self.state.index = copy.index.clone();
     }
 
     fn apply(&mut self, command: Command) {
