@@ -8,10 +8,8 @@ use crate::command::{Outcome, Rejection, Reply};
 use crate::core::id::{ClusterName, Region, Revision, ServiceKey};
 use crate::core::limits::HISTORY_ENTRIES;
 use crate::core::time::Timestamp;
+use crate::state::shared::Shared;
 use crate::state::{Ended, HistoryEntry, Installation, State};
-
-/// From this feature level on, commands in every region see [`Shared`].
-pub(crate) const SHARED_LEVEL: u32 = 18;
 
 /// What became of a command, and what it touched.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,15 +20,6 @@ pub struct Applied {
     pub changes: Vec<Change>,
     /// Where they are, unless in the deployment's own region.
     pub region: Option<Region>,
-}
-
-/// What a command in a region may know of the installation.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shared {
-    /// The feature level.
-    pub(crate) level: u32,
-    /// When the newest command before this one was issued.
-    pub(crate) newest: Timestamp,
 }
 
 /// The state under change, and what one command may know.
@@ -44,19 +33,6 @@ pub(crate) struct Context<'a, S = State> {
     pub(crate) changes: Vec<Change>,
     /// Whether the history has new lines.
     pub(crate) noted: bool,
-}
-
-// === impl Shared ===
-
-impl Shared {
-    /// What the commands of `region` see, `None` being the home region.
-    pub(crate) fn of(installation: &Installation, region: Option<&Region>) -> Self {
-        // Earlier versions saw zeros in other regions. Their entries must have the same effect in every replay.
-        if region.is_some() && installation.level < SHARED_LEVEL {
-            return Self::default();
-        }
-        Self { level: installation.level, newest: installation.newest }
-    }
 }
 
 // === impl Context ===

@@ -1,6 +1,6 @@
 //! Routes each command to the service that applies it.
 
-use crate::apply::{APPLIED, Applied, Context, Shared, UNCHANGED, not_regional};
+use crate::apply::{APPLIED, Applied, Context, UNCHANGED, not_regional};
 use crate::change::Change;
 use crate::command::{Command, Envelope, Rejection, Reply};
 use crate::core::id::Revision;
@@ -11,6 +11,7 @@ use crate::ecs::apply::{
 };
 use crate::events::apply::ecs::Before;
 use crate::iam::apply::access_key;
+use crate::state::shared::Shared;
 use crate::state::{Installation, State};
 use crate::{
     acm, application_autoscaling, cloudwatch, codedeploy, ec2, elbv2, iam, logs, secretsmanager,

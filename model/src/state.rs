@@ -38,6 +38,7 @@ pub mod invariant;
 mod listing;
 mod region;
 mod restore;
+pub(crate) mod shared;
 pub mod snapshot;
 mod tasks;
 

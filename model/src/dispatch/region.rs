@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::apply::{Applied, Shared};
+use crate::apply::Applied;
 use crate::command::{Command, Envelope, InRegion, Rejection};
 use crate::core::error::{ApiError, Exception};
 use crate::core::id::Revision;
@@ -10,6 +10,7 @@ use crate::core::limits::REGIONS;
 use crate::core::time::Timestamp;
 use crate::ecs::container_instance::ContainerInstance;
 use crate::state::Installation;
+use crate::state::shared::Shared;
 
 /// Applies a command where it says.
 pub(super) fn apply(state: &mut Installation, revision: Revision, envelope: &Envelope) -> Applied {

@@ -1,11 +1,11 @@
 //! Changes that build on each other: each is decided by a state that has those before, and all are carried out in one entry of the log.
 
 use super::{Accepted, Admission, Decided};
-use crate::apply::Shared;
 use crate::command::{Command, Rejection};
 use crate::core::error::{ApiError, Exception};
 use crate::core::time::Timestamp;
 use crate::state::State;
+use crate::state::shared::Shared;
 
 /// What was decided so far, and the state that would come of it.
 pub(crate) struct Draft {

@@ -1,9 +1,9 @@
 //! What load balancers in a second region need of the installation.
 
 use super::*;
-use crate::apply::SHARED_LEVEL;
 use crate::command::{Command, Rejection, Reply};
 use crate::core::id::Region;
+use crate::state::shared::SHARED_LEVEL;
 
 /// Two load balancers of a region ask for one port, each by a view without the other's listener. Gives the second reply.
 fn race_for_a_port(level: u32, region: Option<&Region>) -> Reply {
