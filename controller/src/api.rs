@@ -43,6 +43,7 @@ mod metrics;
 mod reflection;
 mod region;
 pub(crate) mod scope;
+mod state_budget;
 pub(crate) mod trace;
 pub(crate) mod transport;
 pub(crate) mod usage;
@@ -58,6 +59,7 @@ use edge::Edge;
 use handlers::Handlers;
 use load::Load;
 use metrics::Metrics;
+use state_budget::StateBudget;
 use usage::Usage;
 
 use crate::region::Regions;
@@ -93,6 +95,8 @@ pub struct Parts {
     pub policy: Policy,
     /// Calls a second that each access key may make.
     pub calls_per_key: u32,
+    /// The size of the state from which requests that add to it are rejected.
+    pub state_budget_mib: u64,
     /// The age at which a host's key is renewed.
     pub host_key_renewal: std::time::Duration,
     /// Regions that calls may be in.
@@ -130,6 +134,7 @@ pub struct Api {
     edge: Edge,
     load: Load,
     usage: Usage,
+    budget: StateBudget,
     regions: Regions,
     health: HealthReporter,
 }
@@ -153,9 +158,20 @@ impl Api {
         parts.audit.register_metrics(registry);
         let load = Load::new();
         let usage = Usage::new(parts.calls_per_key, parts.clock.clone());
+        let budget = StateBudget::new(parts.state_budget_mib, Arc::clone(&parts.consensus));
+        registry.register_collector(Box::new(budget.clone()));
         let regions = parts.regions.clone();
         let handlers = Handlers::new(parts, load.clone(), Arc::clone(&authenticator));
-        Ok(Self { handlers, authenticator, edge, load, usage, regions, health: HealthReporter::new() })
+        Ok(Self {
+            handlers,
+            authenticator,
+            edge,
+            load,
+            usage,
+            budget,
+            regions,
+            health: HealthReporter::new(),
+        })
     }
 
     /// Says of the standard health service whether this controller should be asked. It is serving until told otherwise.
@@ -186,7 +202,12 @@ impl Api {
     /// What decides about requests, by the declarations in `operations`.
     pub(crate) fn authorizer(&self, operations: &'static Operations) -> Authorizer {
         let parts = &self.handlers.shared().parts;
-        Authorizer { consensus: Arc::clone(&parts.consensus), clock: parts.clock.clone(), operations }
+        Authorizer {
+            consensus: Arc::clone(&parts.consensus),
+            clock: parts.clock.clone(),
+            operations,
+            budget: self.budget.clone(),
+        }
     }
 
     /// The way into containers, and to sessions at other controllers.

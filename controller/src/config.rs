@@ -87,6 +87,9 @@ pub struct Args {
     /// Rate limit per access key on this controller, in requests per second [default: 2000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     calls_per_key: Option<u32>,
+    /// Reject requests that add to the replicated state once it has this size [default: 512].
+    #[arg(long, env = "BERTH_STATE_BUDGET_MIB", value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
+    state_budget_mib: Option<u64>,
     /// IP range for awsvpc tasks [default: 100.64.0.0/10].
     #[arg(long, env = "BERTH_TASK_NETWORK", value_name = "ADDRESS/PREFIX")]
     task_network: Option<Block>,
@@ -230,6 +233,8 @@ pub struct Config {
     pub regions: Vec<String>,
     /// Calls a second that each access key may make.
     pub calls_per_key: u32,
+    /// The size of the state from which requests that add to it are rejected.
+    pub state_budget_mib: u64,
     /// Addresses of tasks in network mode awsvpc, over all instances.
     pub task_network: String,
     /// How much of it each instance has, as a prefix.
@@ -338,6 +343,7 @@ impl Default for Config {
             host_key_renewal: NonZeroDuration::from_secs(7 * 24 * 3600),
             regions: Vec::new(),
             calls_per_key: CALLS_PER_KEY,
+            state_budget_mib: crate::limits::STATE_BUDGET_MIB,
             task_network: Addressing::DEFAULT.range.to_string(),
             task_network_block: Addressing::DEFAULT.block_prefix,
             task_network_overlay: false,
@@ -425,6 +431,7 @@ impl Args {
             host_key_renewal: self.host_key_renewal.unwrap_or(file.host_key_renewal),
             regions: if self.regions.is_empty() { file.regions } else { self.regions },
             calls_per_key: self.calls_per_key.unwrap_or(file.calls_per_key),
+            state_budget_mib: self.state_budget_mib.unwrap_or(file.state_budget_mib),
             task_network: self.task_network.map_or(file.task_network, |range| range.to_string()),
             task_network_block: self.task_network_block.unwrap_or(file.task_network_block),
             task_network_overlay: self.task_network_overlay || file.task_network_overlay,

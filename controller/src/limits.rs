@@ -43,6 +43,10 @@ pub const CONCURRENT_CALLS: usize = 1_024;
 /// apart from calls, because they end when their clients want.
 pub const OPEN_STREAMS: usize = 512;
 
+/// The size of the replicated state, unless configured otherwise; beyond it requests that add to it get LimitExceededException.
+/// A controller needs about four times as much memory while it writes a snapshot.
+pub const STATE_BUDGET_MIB: u64 = 512;
+
 /// Calls a second of one access key at one controller, unless configured otherwise; beyond it ThrottlingException.
 pub const CALLS_PER_KEY: u32 = 2_000;
 

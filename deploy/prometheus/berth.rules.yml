@@ -28,6 +28,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} takes more than 100 ms to sync a write.
+      - alert: BerthStateIsNearlyFull
+        expr: max(berth_state_bytes / berth_state_budget_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster state uses {{ $value | humanizePercentage }} of its budget. At 100%, new resources are rejected.
       - alert: BerthBlobsAreMissing
         expr: berth_blobs_missing > 0
         for: 1h

@@ -49,6 +49,7 @@ use super::audit::record::{CallRecord, Checked, Verdict};
 use super::auth::{self, Principal};
 use super::chain::Next;
 use super::error::{Error, IntoStatus as _};
+use super::state_budget::{StateBudget, adds_to_state};
 use crate::limits::{AUTHORIZATION_CHECKS, STREAM_RECHECK};
 use crate::region::Chosen;
 
@@ -61,6 +62,7 @@ pub(crate) struct Authorizer {
     pub(super) consensus: Arc<dyn Consensus>,
     pub(super) clock: Clock,
     pub(super) operations: &'static Operations,
+    pub(super) budget: StateBudget,
 }
 
 /// In the extensions of a call that a Session Manager channel makes: the action by which its session was granted.
@@ -89,6 +91,8 @@ struct Guard {
     path: String,
     granted_by: Option<GrantedBy>,
     record: Option<CallRecord>,
+    /// For a request that adds to the state, whether there is room. Only a caller with permission is told.
+    room: Option<Result<(), ApiError>>,
     has_passed: AtomicBool,
     /// The request of a stream, to check it again.
     streamed: Mutex<Option<Bytes>>,
@@ -108,16 +112,21 @@ pub(super) async fn authorize(
     let Some(principal) = principal.filter(|principal| auth::is_under_policies(path, principal)) else {
         return next.run(request).await;
     };
-    let guard = Arc::new(Guard {
+    let mut guard = Guard {
         principal: principal.clone(),
         region: Chosen::of(extensions).cloned(),
         path: path.to_owned(),
         granted_by: extensions.get().cloned(),
         record: extensions.get().cloned(),
+        room: None,
         has_passed: AtomicBool::new(false),
         streamed: Mutex::new(None),
         authorizer,
-    });
+    };
+    if adds_to_state(&guard.path) {
+        guard.room = Some(guard.authorizer.budget.check().await);
+    }
+    let guard = Arc::new(guard);
     // After this the local view has every change that was acknowledged before the call, on any controller.
     if guard.principal.role != Role::Admin || guard.path == ASSUME_ROLE {
         if let Err(unavailable) = guard.authorizer.consensus.linearized_view().await {
@@ -200,6 +209,10 @@ impl Authorize for Guard {
                 record.note(check);
             }
         })?;
+        if let Some(room) = self.room.clone() {
+            room.map_err(Error::from)?;
+            self.authorizer.budget.note(request.encoded.len());
+        }
         if request.is_stream {
             *self.streamed.lock() = Some(request.encoded.clone());
         }

@@ -24,6 +24,7 @@ mod scheduler;
 mod service;
 mod service_deployment;
 mod sessions;
+mod state_budget;
 mod sts;
 mod task;
 mod task_definition;

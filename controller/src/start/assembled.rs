@@ -130,6 +130,7 @@ impl Assembled {
             entropy: entropy.clone(),
             policy: config.policy(),
             calls_per_key: config.calls_per_key,
+            state_budget_mib: config.state_budget_mib,
             host_key_renewal: config.host_key_renewal.get(),
             regions: Regions::new(&identity.region, &config.regions),
             addressing,

@@ -46,6 +46,9 @@ use crate::store::metrics::{MetricStore, OfRegion};
 /// When tests begin.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 
+/// Small enough for a test to fill.
+pub(super) const STATE_BUDGET_MIB: u64 = 4;
+
 /// A channel that signs.
 pub(super) type Signed = InterceptedService<Channel, Signer>;
 
@@ -121,6 +124,7 @@ impl Controller {
             entropy,
             policy: berth_model::plan::Policy::default(),
             calls_per_key: 1_000,
+            state_budget_mib: STATE_BUDGET_MIB,
             host_key_renewal: std::time::Duration::from_secs(3_600),
             regions: Regions::new("us-east-1", &["eu-west-1".to_owned()]),
             addressing: berth_model::ec2::network::Addressing::DEFAULT,

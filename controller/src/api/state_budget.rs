@@ -1,0 +1,214 @@
+//! The byte budget of the replicated state.
+//!
+//! Every controller holds the whole state in memory, so requests that add to it are rejected once it is too large. Nothing else
+//! is: reads, deletes, updates, planners and agents go on. The log knows nothing of the budget, so it may differ between controllers.
+//!
+//! Measuring reads the whole state. It is done on demand, on a blocking thread, and the requests admitted since then are added
+//! as an estimate. A request waits for a measurement only if that estimate is over the budget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::core::error::{ApiError, Exception};
+use berth_model::core::id::Revision;
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::gauge::ConstGauge;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::Consensus;
+
+/// How the names of operations begin that add to the state.
+const ADDING: &[&str] = &[
+    "Add",
+    "Allocate",
+    "Associate",
+    "Attach",
+    "Authorize",
+    "BatchPut",
+    "CompleteMultipartUpload",
+    "CopyObject",
+    "Create",
+    "Import",
+    "Label",
+    "Put",
+    "Register",
+    "RequestCertificate",
+    "Subscribe",
+    "Tag",
+    "UpdateSecret",
+    "UploadPart",
+];
+
+/// Operations with such a name that are always admitted.
+const ALWAYS_ADMITTED: &[&str] = &[
+    // Stored outside the state, or in a bounded queue.
+    "CreateLogStream",
+    "PutEvents",
+    "PutLogEvents",
+    "PutMetricData",
+    // Running services need hosts and targets, and an operator needs a key.
+    "CreateAccessKey",
+    "CreateJoinToken",
+    "RegisterContainerInstance",
+    "RegisterInstance",
+    "RegisterInstancesWithLoadBalancer",
+    "RegisterTargets",
+    // They delete, or must precede a delete.
+    "PutBucketLifecycle",
+    "PutClusterCapacityProviders",
+    "PutLifecyclePolicy",
+    "PutLogGroupDeletionProtection",
+    "PutRetentionPolicy",
+    "UpdateSecretVersionStage",
+];
+
+/// A record is larger than its request: it has ids, times and field names, and encrypted bytes take up to two each.
+const RECORD_BYTES: u64 = 1024;
+const STORED_PER_REQUEST_BYTE: u64 = 2;
+
+/// The pause between two measurements, in multiples of the time that the last took, and its minimum.
+const PAUSE_FACTOR: u32 = 20;
+const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+
+const MIB: u64 = 1 << 20;
+
+/// Decides whether the state may grow. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct StateBudget {
+    limit_bytes: u64,
+    consensus: Arc<dyn Consensus>,
+    size: Arc<Mutex<Size>>,
+    /// Taken by the measurement that is running.
+    turn: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    /// The last measurement, and the revision that it is of.
+    bytes: u64,
+    revision: Revision,
+    /// When the next may begin.
+    due_at: Option<Instant>,
+    /// An estimate of what was admitted since.
+    admitted_bytes: u64,
+}
+
+/// Whether the operation at this gRPC path is rejected over the budget.
+pub(super) fn adds_to_state(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    ADDING.iter().any(|start| name.starts_with(start)) && !ALWAYS_ADMITTED.contains(&name)
+}
+
+// === impl StateBudget ===
+
+impl StateBudget {
+    pub(super) fn new(limit_mib: u64, consensus: Arc<dyn Consensus>) -> Self {
+        let limit_bytes = limit_mib.saturating_mul(MIB);
+        Self { limit_bytes, consensus, size: Arc::default(), turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Checks that there is room for a request that adds to the state.
+    pub(super) async fn check(&self) -> Result<(), ApiError> {
+        if !self.may_be_full() {
+            self.refresh();
+            return Ok(());
+        }
+        // A measurement that is running finishes first, and may settle it.
+        if let Ok(turn) = Arc::clone(&self.turn).acquire_owned().await
+            && self.may_be_full()
+            && (self.is_stale() || self.size().admitted_bytes > 0)
+        {
+            // It fails only if the process is stopping. The last measurement then decides.
+            drop(self.measure(turn).await);
+        }
+        let bytes = self.size().bytes;
+        if bytes < self.limit_bytes {
+            return Ok(());
+        }
+        let message = format!(
+            "The cluster state is {} MiB, and its budget is {} MiB. Delete unused resources, such as task definition revisions, \
+             secrets, parameters, images or objects, or raise --state-budget-mib on the controllers.",
+            bytes / MIB,
+            self.limit_bytes / MIB
+        );
+        Err(ApiError::new(Exception::LimitExceeded, message))
+    }
+
+    /// Counts a request that was admitted.
+    pub(super) fn note(&self, request_bytes: usize) {
+        self.size.lock().admitted_bytes += RECORD_BYTES + STORED_PER_REQUEST_BYTE * request_bytes as u64;
+    }
+
+    fn size(&self) -> Size {
+        *self.size.lock()
+    }
+
+    fn may_be_full(&self) -> bool {
+        let size = self.size();
+        size.bytes + size.admitted_bytes >= self.limit_bytes
+    }
+
+    fn is_stale(&self) -> bool {
+        let size = self.size();
+        size.revision != self.consensus.view().revision() && size.due_at.is_none_or(|at| at <= Instant::now())
+    }
+
+    /// Starts a measurement if one is due.
+    fn refresh(&self) {
+        if self.is_stale()
+            && let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned()
+        {
+            drop(self.measure(turn));
+        }
+    }
+
+    fn measure(&self, turn: OwnedSemaphorePermit) -> JoinHandle<()> {
+        let (size, counted) = (Arc::clone(&self.size), self.size().admitted_bytes);
+        let (view, began) = (self.consensus.view(), Instant::now());
+        tokio::task::spawn_blocking(move || {
+            let bytes = view.stored_bytes();
+            let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(SHORTEST_PAUSE));
+            let mut size = size.lock();
+            *size = Size {
+                bytes,
+                revision: view.revision(),
+                due_at,
+                admitted_bytes: size.admitted_bytes - counted,
+            };
+            drop((size, turn));
+        })
+    }
+}
+
+impl Collector for StateBudget {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
+        self.refresh();
+        let gauges = [
+            (
+                "berth_state_bytes",
+                "Size of the replicated state when it was last measured",
+                self.size().bytes,
+            ),
+            (
+                "berth_state_budget_bytes",
+                "Size from which requests that add to the state are rejected",
+                self.limit_bytes,
+            ),
+        ];
+        for (name, help, value) in gauges {
+            let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for StateBudget {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("StateBudget").field("limit_bytes", &self.limit_bytes).finish_non_exhaustive()
+    }
+}
