@@ -13,6 +13,7 @@ mod coverage;
 mod daemon;
 mod definition;
 mod fixture;
+mod generated;
 mod identity;
 mod layers;
 mod log;

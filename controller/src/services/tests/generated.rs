@@ -1,0 +1,263 @@
+//! Requests that are generated from the schema, for every service, cause no panic and break no invariant.
+//!
+//! Each round creates resources with the valid requests of `generated/seeds.txt`, and then calls every operation with mutated
+//! requests. They go through the real handlers, validation and `apply`, which checks the invariants after every command. After
+//! each round the snapshot is read back and the log is replayed.
+//!
+//! `BERTH_SEEDS=N` runs N seeds. `BERTH_RECORD=LEVEL` runs at that feature level, and adds the first seed's log to the model's recordings.
+
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_model::autoscaling::{Driver, Shape};
+use berth_model::command::{Command, Envelope};
+use berth_model::state::Installation;
+use berth_process::entropy::Entropy;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use prost::Message as _;
+use prost_reflect::{DynamicMessage, MethodDescriptor};
+use tonic::{Code, Status};
+use tower::ServiceExt as _;
+
+use self::requests::Generator;
+use super::controller::Controller;
+use crate::api::descriptors::POOL;
+use crate::client::Client;
+use crate::protocol::internal::Internal;
+use crate::services;
+
+const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/services/tests/generated/seeds.txt");
+const REGIONS: [&str; 2] = ["us-east-1", "eu-west-1"];
+const CALLS_PER_OPERATION: usize = 5;
+
+/// Operations that would contact a server named in a request, or wait for a part of a controller that this test lacks.
+const SKIPPED: [&str; 5] = [
+    "AssumeRoleWithWebIdentity",
+    "CreatePullThroughCacheRule",
+    "ExecuteCommand",
+    "StartKeyRotation",
+    "StartSession",
+];
+
+struct Run {
+    seed: u64,
+    controller: Controller,
+    /// CloudFormation's handlers need one to exist.
+    _client: Client,
+    generator: Generator,
+    /// By path, the requests that succeeded or got a new error. Mutations start from them.
+    corpus: BTreeMap<String, Vec<DynamicMessage>>,
+    errors: BTreeSet<(String, String)>,
+    succeeded: BTreeSet<String>,
+    failures: Vec<String>,
+}
+
+#[tokio::test]
+async fn generated_requests_cause_no_panic_and_break_no_invariant() {
+    let seeds = std::env::var("BERTH_SEEDS").map_or(1, |count| count.parse().expect("a number"));
+    let recorded_level = std::env::var("BERTH_RECORD").ok().map(|level| level.parse().expect("a number"));
+    let mut failures = Vec::new();
+    for seed in 1..=seeds {
+        let mut run = Run::start(seed, recorded_level.unwrap_or(berth_model::level::KNOWN)).await;
+        for region in REGIONS {
+            run.create_resources(region).await;
+            run.check_snapshot_and_log();
+            for method in operations() {
+                run.mutate(&method, region).await;
+            }
+            run.check_snapshot_and_log();
+        }
+        let (reached, all) = (run.succeeded.len(), operations().len());
+        if reached * 2 < all {
+            failures.push(format!("seed {seed}: only {reached} of {all} operations succeeded once"));
+        }
+        if let Some(level) = recorded_level.filter(|_| seed == 1) {
+            let log: Vec<u8> =
+                run.controller.consensus.proposed().iter().flat_map(Envelope::encode).collect();
+            std::fs::write(
+                format!(
+                    "{}/../model/tests/sim/recorded/{level}-all-services.log",
+                    env!("CARGO_MANIFEST_DIR")
+                ),
+                log,
+            )
+            .unwrap();
+        }
+        failures.extend(run.failures);
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// The operations that users call. Deletes come last, so that the others have resources to work on.
+fn operations() -> Vec<MethodDescriptor> {
+    let mut methods: Vec<_> =
+        POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
+    methods.retain(|method| {
+        services::operations().get(&path(method)).is_some()
+            && !method.is_server_streaming()
+            && !SKIPPED.contains(&method.name())
+    });
+    methods.sort_by_key(|method| ["Delete", "Deregister"].iter().any(|verb| method.name().starts_with(verb)));
+    methods
+}
+
+// === impl Run ===
+
+impl Run {
+    async fn start(seed: u64, level: u32) -> Self {
+        let controller = Controller::start().await;
+        controller.consensus.apply(Command::RaiseLevel(level)).unwrap();
+        let shape = Shape {
+            name: "small".into(),
+            cpu_units: 1024,
+            memory_mib: 1024,
+            architecture: "x86_64".into(),
+            ..Shape::default()
+        };
+        let driver = Box::new(Driver {
+            name: "test".into(),
+            kind: "exec".into(),
+            is_default: true,
+            shapes: vec![shape],
+            ..Driver::default()
+        });
+        controller.consensus.apply(berth_model::autoscaling::Command::PutDriver(driver).into()).unwrap();
+        let generator = Generator::new(seed, &controller.identity.admin_key.access_key_id);
+        let (corpus, errors, succeeded, failures) = Default::default();
+        let routes = services::routes(&controller.api, tonic::service::Routes::default());
+        let internal = Internal { routes, entropy: Entropy::seeded(seed) };
+        let client = Client::new(Arc::new(internal), controller.api.handlers());
+        Self { seed, controller, _client: client, generator, corpus, errors, succeeded, failures }
+    }
+
+    async fn create_resources(&mut self, region: &str) {
+        let methods = operations();
+        self.corpus.clear();
+        for line in std::fs::read_to_string(SEEDS)
+            .unwrap()
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        {
+            let (name, json) = line.split_once(' ').unwrap();
+            let (package, operation) = name.split_once('.').unwrap();
+            let prefix = format!("berth.{package}.");
+            let found =
+                methods.iter().find(|it| it.name() == operation && it.full_name().starts_with(&prefix));
+            let method = found.unwrap_or_else(|| panic!("there is no {name}"));
+            let outcome = match self.generator.parse(&method.input(), &json.replace("REGION", region)) {
+                Ok(request) => {
+                    self.call(method, request, region).await.map_err(|status| status.message().to_owned())
+                }
+                Err(error) => Err(error),
+            };
+            // Later rounds find the global resources of the first, as its mutations left them.
+            if let Err(error) = outcome
+                && region == REGIONS[0]
+            {
+                self.failures.push(format!("{name} in seeds.txt: {error}"));
+            }
+        }
+        if region == REGIONS[0] {
+            self.controller.plan_service("web");
+        }
+    }
+
+    async fn mutate(&mut self, method: &MethodDescriptor, region: &str) {
+        // This refills the rate limit.
+        self.controller.pass(1);
+        for _ in 0..CALLS_PER_OPERATION {
+            let corpus = self.corpus.get(&path(method)).map_or(&[][..], Vec::as_slice);
+            let request = self.generator.next(&method.input(), corpus);
+            drop(self.call(method, request, region).await);
+        }
+    }
+
+    async fn call(
+        &mut self,
+        method: &MethodDescriptor,
+        request: DynamicMessage,
+        region: &str,
+    ) -> Result<(), Status> {
+        let path = path(method);
+        let sent = tokio::time::timeout(Duration::from_secs(60), self.send(method, &request, region)).await;
+        match sent.unwrap_or_else(|_| Err(Status::unknown("no response"))) {
+            Ok(response) => {
+                self.generator.learn(&request);
+                self.generator.learn(&response);
+                self.corpus.entry(path.clone()).or_default().push(request);
+                self.succeeded.insert(path);
+                Ok(())
+            }
+            Err(status) => {
+                // A panic in a handler or in `apply` resets the stream.
+                if matches!(status.code(), Code::Unknown | Code::Internal | Code::Unauthenticated) {
+                    let request: String = request.to_string().chars().take(1_000).collect();
+                    self.failures.push(format!(
+                        "seed {}: {path} in {region}: {}: {request}",
+                        self.seed,
+                        status.message()
+                    ));
+                } else if self.errors.insert((path.clone(), status.message().chars().take(30).collect()))
+                    && !self.succeeded.contains(&path)
+                {
+                    self.corpus.entry(path).or_default().push(request);
+                }
+                Err(status)
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        method: &MethodDescriptor,
+        request: &DynamicMessage,
+        region: &str,
+    ) -> Result<DynamicMessage, Status> {
+        let message = request.encode_to_vec();
+        let frame = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat();
+        let request = http::Request::post(path(method))
+            .header("content-type", "application/grpc")
+            .header(berth_process::region::METADATA, region)
+            .body(tonic::body::Body::new(Full::new(Bytes::from(frame))))
+            .unwrap();
+        let response = self.controller.signed().oneshot(request).await;
+        let response = response.map_err(|error| Status::unknown(format!("{error:?}")))?;
+        if let Some(status) = Status::from_header_map(response.headers()).filter(|it| it.code() != Code::Ok) {
+            return Err(status);
+        }
+        let body =
+            response.into_body().collect().await.map_err(|error| Status::unknown(format!("{error:?}")))?;
+        if let Some(status) =
+            body.trailers().and_then(Status::from_header_map).filter(|it| it.code() != Code::Ok)
+        {
+            return Err(status);
+        }
+        Ok(DynamicMessage::decode(method.output(), &body.to_bytes()[5..]).unwrap())
+    }
+
+    fn check_snapshot_and_log(&self) {
+        let (view, seed) = (self.controller.view(), self.seed);
+        let read = Installation::decode_snapshot(&view.encode_snapshot());
+        let read = read.unwrap_or_else(|error| panic!("seed {seed}: {error:?}"));
+        assert_eq!(read.digest(), view.digest(), "seed {seed}: the snapshot differs from the state");
+        let mut replayed = Installation::default();
+        for (revision, entry) in (1..).zip(self.controller.consensus.proposed()) {
+            let stored = Envelope::decode(&entry.encode());
+            replayed
+                .apply(revision, &stored.unwrap_or_else(|error| panic!("seed {seed}: {error}: {entry:?}")));
+        }
+        assert_eq!(
+            replayed.digest(),
+            view.digest(),
+            "seed {seed}: a replay of the log differs from the state"
+        );
+    }
+}
