@@ -1,7 +1,7 @@
 # The ways into this repository. `make` alone lists them.
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock
+.PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{ printf "  %-12s %s\n", $$1, $$2 }'
@@ -79,3 +79,6 @@ fuzz: setup ## fuzz the parsers, FUZZ_SECONDS (60) for each target
 
 proto-lock: setup ## write the numbers of new fields into tests/tidy/proto.lock
 	BERTH_UPDATE_PROTO_LOCK=1 cargo test --locked --workspace --test tidy -- no_number_of_the_wire
+
+stored-lock: setup ## write new stored fields and their feature level into tests/tidy/stored.lock
+	BERTH_UPDATE_STORED_LOCK=1 cargo test --locked --workspace --test tidy -- stored_names_are_locked

@@ -11,6 +11,7 @@ mod lexer;
 mod names;
 mod numbers;
 mod paths;
+mod stored;
 mod walls;
 
 /// Fails with every objection at once.
