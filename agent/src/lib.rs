@@ -147,12 +147,14 @@ pub async fn leave_host() -> Result<(), String> {
 fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
     let health = agent.health.clone();
     readiness.try_with(move || Box::pin(std::future::ready(health.readiness())));
-    watchdog.require(move || {
+    let health = agent.health.clone();
+    watchdog.require("the session loop", move || {
+        let health = health.clone();
+        Box::pin(async move { health.progress().await })
+    });
+    watchdog.require("the task loop", move || {
         let agent = agent.clone();
-        Box::pin(async move {
-            agent.health.progress().await;
-            agent.engine.active().await;
-        })
+        Box::pin(async move { drop(agent.engine.active().await) })
     });
 }
 

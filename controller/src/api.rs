@@ -87,7 +87,7 @@ pub struct Parts {
     pub archive: Arc<dyn LogArchive>,
     /// The audit trail.
     pub audit: audit::Trail,
-    /// The wall clock.
+    /// The wall clock without its jumps. Credentials go by [`Clock::host`].
     pub clock: Clock,
     /// Where ids come from.
     pub entropy: Entropy,
@@ -152,7 +152,7 @@ pub enum Error {
 impl Api {
     /// Puts the API together. Callers are known by the keys in the state, whose secrets the identity unseals.
     pub fn new(parts: Parts, identity: &ClusterIdentity, registry: &mut Registry) -> Result<Self, Error> {
-        let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.clone())?;
+        let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.host())?;
         let authenticator = Arc::new(authenticator);
         let edge = Edge { entropy: parts.entropy.clone(), metrics: Metrics::register(registry) };
         parts.audit.register_metrics(registry);
@@ -204,7 +204,7 @@ impl Api {
         let parts = &self.handlers.shared().parts;
         Authorizer {
             consensus: Arc::clone(&parts.consensus),
-            clock: parts.clock.clone(),
+            clock: parts.clock.host(),
             operations,
             budget: self.budget.clone(),
         }

@@ -93,6 +93,11 @@ impl Space {
         (used + self.free).saturating_sub(self.reserve()).min(most)
     }
 
+    /// Whether a proposal would get into the log without waiting, beside those that are already on their way.
+    pub(crate) fn has_room_for_proposal(self, bytes: u64) -> bool {
+        self.free >= bytes + 2 * MARGIN
+    }
+
     /// Whether only the reserve is left.
     pub(crate) fn is_used_up(self) -> bool {
         self.free < self.reserve()

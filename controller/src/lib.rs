@@ -34,9 +34,12 @@ pub mod services;
 pub mod session;
 mod start;
 pub mod store;
+mod threads;
 pub mod traffic;
 pub mod turns;
+mod warning;
 pub mod web;
 mod wiring;
 
 pub use start::{Environment, Error, run};
+pub use threads::Threads;

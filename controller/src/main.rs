@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use berth_controller::config::{Args, Config, Intent};
 use berth_controller::raft::Storage;
-use berth_controller::{Environment, run};
+use berth_controller::{Environment, Threads, run};
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::files;
@@ -39,10 +39,11 @@ fn start() -> anyhow::Result<ExitCode> {
     };
     files::open_as_many_as_allowed();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(serve(&config))
+    let handlers = tokio::runtime::Builder::new_multi_thread().thread_name("handler").enable_all().build()?;
+    runtime.block_on(serve(&config, Threads::separate(handlers.handle().clone())))
 }
 
-async fn serve(config: &Config) -> anyhow::Result<ExitCode> {
+async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     let telemetry = telemetry::Config {
         service_name: "berth-controller",
         log: config.log.clone(),
@@ -64,6 +65,7 @@ async fn serve(config: &Config) -> anyhow::Result<ExitCode> {
         clock: Clock::system(),
         entropy: Entropy::system(),
         shutdown: shutdown.clone(),
+        threads,
     };
     Box::pin(run(config, &identity, environment)).await?;
     Ok(if shutdown.failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS })

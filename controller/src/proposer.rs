@@ -46,6 +46,9 @@ pub enum ProposeError {
     /// It was not proposed: a controller may not understand it.
     #[error("some controllers run an older version that does not support this feature")]
     TooNew,
+    /// It was not proposed: the only controller has no room for it in this directory.
+    #[error("the controller's disk is full: free some space for {0}")]
+    DiskFull(String),
     /// It was not proposed: it is too large.
     #[error("the command is {bytes} bytes; the limit is {PROPOSAL_BYTES}")]
     TooLarge {
@@ -113,6 +116,11 @@ impl Proposer {
         self.consensus.now()
     }
 
+    /// The time by which things are deleted for their age. It lags behind [`Self::now`] after a jump of the clock.
+    pub(crate) fn expiry_time(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.consensus.expiry_clock().unix_ms())
+    }
+
     fn seal(&self, command: Command) -> Result<Bytes, ProposeError> {
         if command.level() > self.consensus.view().level() {
             return Err(ProposeError::TooNew);
@@ -121,6 +129,9 @@ impl Proposer {
         let bytes = envelope.encode();
         if bytes.len() > PROPOSAL_BYTES {
             return Err(ProposeError::TooLarge { bytes: bytes.len() });
+        }
+        if let Some(directory) = self.consensus.full_disk(bytes.len()) {
+            return Err(ProposeError::DiskFull(directory.display().to_string()));
         }
         // It stays in memory with the log, without what it was given to grow.
         Ok(bytes.into_boxed_slice().into())

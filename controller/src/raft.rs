@@ -48,12 +48,15 @@
 mod basis;
 mod commits;
 mod compaction;
+mod comparison;
 pub mod config;
 pub mod consensus;
+mod digests;
 pub mod directory;
 mod disk;
 mod entrance;
 mod forward;
+mod full_disk;
 mod greeting;
 mod identity;
 mod keys;
@@ -81,6 +84,7 @@ mod storage_error;
 mod submit;
 #[cfg(test)]
 pub(crate) mod tests;
+mod time;
 mod vote_store;
 
 pub use basis::Condition;

@@ -107,6 +107,17 @@ pub(crate) type Start = fn(&Context, &Shutdown) -> Box<dyn Group>;
 #[derive(Clone, Debug)]
 pub struct Reconcilers(Arc<[Box<dyn Group>]>);
 
+// === impl Context ===
+
+impl Context {
+    /// Runs a planner that deletes things for their age. It gets expiry time, and its wake-up is converted to cluster time.
+    pub(crate) fn expire(&self, plan: impl FnOnce(Timestamp) -> Plan) -> Plan {
+        let (expiry, now) = (self.proposer.expiry_time(), self.proposer.now());
+        let plan = plan(expiry);
+        Plan { next_wake: plan.next_wake.map(|at| now.plus(at.since(expiry))), ..plan }
+    }
+}
+
 // === impl Reconcilers ===
 
 impl Reconcilers {

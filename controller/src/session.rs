@@ -381,6 +381,7 @@ fn unrecorded(error: ProposeError) -> Status {
         | ProposeError::NoLeader
         | ProposeError::Overloaded
         | ProposeError::TooNew
+        | ProposeError::DiskFull(_)
         | ProposeError::TooLarge { .. } => Status::unavailable(error.to_string()),
     }
 }

@@ -25,6 +25,7 @@ use crate::services::acm::acme;
 use crate::store::blobs::{self, Blobs};
 use crate::store::logs;
 use crate::store::metrics::MetricStore;
+use crate::threads::Threads;
 use crate::turns::PacedListener;
 use crate::{api, backup, web, wiring};
 
@@ -65,6 +66,8 @@ pub struct Environment<L> {
     pub entropy: Entropy,
     /// Ends the controller.
     pub shutdown: Shutdown,
+    /// Where handlers and the leader's work run.
+    pub threads: Threads,
 }
 
 /// Why a controller does not run.
@@ -138,7 +141,8 @@ pub async fn run<L: Listen>(
     identity: &ClusterIdentity,
     environment: Environment<L>,
 ) -> Result<(), Error> {
-    let Environment { listen, connector, certificate, storage, web, clock, entropy, shutdown } = environment;
+    let Environment { listen, connector, certificate, storage, web, clock, entropy, shutdown, threads } =
+        environment;
     let address = local_address(&listen, "--listen")?;
     let advertise = if config.advertise.is_empty() { address.clone() } else { config.advertise.clone() };
     let ops_listen =
@@ -173,9 +177,15 @@ pub async fn run<L: Listen>(
     let blobs =
         Blobs::start(&settings, directory.as_deref(), cluster_id, &consensus, &shutdown, &mut registry)?;
     let watched = consensus.clone();
-    watchdog.require(move || Box::pin(watched.clone().shows_progress(directory.clone())));
-    let aws_listen =
-        net::bind(config.aws_listen).map_err(|source| listen_error(config.aws_listen, source))?;
+    watchdog.require("Raft or its state machine", move || Box::pin(watched.clone().shows_progress()));
+    let watched = threads.clone();
+    watchdog.require("the handlers' threads", move || Box::pin(watched.clone().shows_progress()));
+    // From here on, jumps of the host's clock are left out.
+    let clock = consensus.clock().clone();
+    let aws_listen = {
+        let _entered = threads.enter();
+        net::bind(config.aws_listen).map_err(|source| listen_error(config.aws_listen, source))?
+    };
     let aws_address = local_address(&aws_listen, "--aws-listen")?;
     let parts = Assembled::new(
         config,
@@ -187,8 +197,9 @@ pub async fn run<L: Listen>(
         &mut registry,
     )?;
     served_metrics.set(registry);
-    let (routes, serving) = (parts.routes.clone(), shutdown.child());
-    serve_aws(aws_listen, parts.aws.clone(), certificates.aws(), &serving);
+    let serving = shutdown.child();
+    let routes = threads.route(crate::warning::report(parts.routes.clone()), &serving);
+    serve_aws(aws_listen, crate::warning::report(parts.aws.clone()), certificates.aws(), &threads, &serving);
     let (served, certificate) = (serving.clone(), certificates.grpc());
     certificates.follow(&consensus, &shutdown);
     serving.spawn("server", OnError::Shutdown, async move {
@@ -218,7 +229,7 @@ pub async fn run<L: Listen>(
                 Ok::<(), std::convert::Infallible>(())
             });
         }
-        parts.start(&consensus, &shutdown);
+        parts.start(&consensus, &threads, &shutdown);
         if !shutdown.token().is_cancelled() {
             signal.await;
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use berth_model::command::{Command, Outcome};
 use berth_model::core::id::{InstanceId, Revision};
+use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::{OnError, Shutdown};
@@ -159,7 +160,15 @@ impl api::Membership for Members {
             }
         }
         // Who leads knows best; who cannot reach the leader says what is known here.
-        Ok(self.0.members().into_iter().map(Into::into).collect())
+        Ok(self.0.controllers())
+    }
+
+    async fn reset_time(&self) -> Result<(Timestamp, Timestamp), api::ProposeError> {
+        self.0.follow_host_clock();
+        let (before, time) = (self.0.now(), Timestamp::from_unix_ms(self.0.clock().unix_ms()));
+        self.0.proposer().propose(Command::ResetTime(time)).await?;
+        tracing::info!(back_seconds = before.since(time).as_secs(), "cluster time was reset");
+        Ok((before, time))
     }
 
     async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {

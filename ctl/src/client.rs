@@ -31,6 +31,7 @@ use crate::failure::{Failure, from_status, was_not_sent};
 use crate::profile::Connection;
 
 mod operations;
+mod warning;
 
 pub(crate) use operations::{Operation, StreamOperation};
 

@@ -22,6 +22,19 @@ groups:
         annotations:
           summary: The {{ $labels.reconciler }} reconciler panics or hangs on {{ $value }} keys.
           description: "`berth reconciler list` shows the keys and the errors."
+      - alert: BerthClockIsWrong
+        expr: abs(berth_raft_clock_offset_seconds) > 5 or berth_raft_clock_skew_seconds > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} differs from cluster time or from another controller's.
+          description: See "Wrong clocks" in docs/operations.md.
+      - alert: BerthStatesDiffer
+        expr: berth_raft_diverged_members > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The state of {{ $labels.instance }} differs from that of {{ $value }} other controllers.
+          description: See "States that differ" in docs/operations.md.
       - alert: BerthLogIsSlow
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(berth_raft_log_sync_seconds_bucket[5m]))) > 0.1
         for: 10m

@@ -185,6 +185,8 @@ pub enum Command {
     MoveSecretStage(Box<MoveSecretStage>),
     /// Says what every controller understands from now on ([`crate::level`]).
     RaiseLevel(u32),
+    /// Sets cluster time back to this time, after a wrong clock has moved it ahead.
+    ResetTime(Timestamp),
     /// The agent of an instance ended in order: its tasks run on, and it gets no others until it is back.
     EndAgent(InstanceId),
     /// Records the result of an agent's health checks.
@@ -297,6 +299,7 @@ impl Command {
                 | Self::Iam(_)
                 | Self::Route53(_)
                 | Self::RaiseLevel(_)
+                | Self::ResetTime(_)
                 | Self::Access(_)
                 | Self::InRegion(_)
         ) || matches!(self, Self::Host(command) if command.is_of_deployment())

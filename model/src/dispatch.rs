@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod region;
+mod time;
 
 // === impl Installation ===
 
@@ -28,7 +29,7 @@ impl Installation {
         self.revision = revision;
         let applied = region::apply(self, revision, envelope);
         if applied.reply.is_ok() {
-            self.newest = self.newest.max(envelope.issued_at);
+            time::advance(self, envelope);
         }
         applied
     }
@@ -166,6 +167,7 @@ impl Context<'_> {
             | Command::S3(_)
             | Command::Route53(_)
             | Command::Access(_)
+            | Command::ResetTime(_)
             | Command::RaiseLevel(_) => Err(not_regional()),
         }
     }
@@ -204,6 +206,8 @@ impl Context<'_, Installation> {
             Command::Route53(command) => crate::route53::apply::apply(self, command),
             Command::Access(command) => crate::access::apply::apply(self, command),
             Command::RaiseLevel(level) => self.raise_level(*level),
+            // `time::advance` sets the time, as after every command.
+            Command::ResetTime(_) => APPLIED,
             Command::Acm(acm::Command::CreateCa(ca)) => acm::apply::create_ca(self, ca),
             Command::Together(commands) => self.together(commands, Self::dispatch),
             _ => self.in_home(|home| home.dispatch(command)),

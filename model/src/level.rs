@@ -112,6 +112,7 @@ impl Command {
     pub fn level(&self) -> u32 {
         match self {
             Self::EndAgent(_) => 1,
+            Self::ResetTime(_) => 18,
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.is_new() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
+pub mod bounded;
 pub mod steady;
 
 /// Tells the time of day in milliseconds since the Unix epoch. Cheap to clone; clones tell the same time.
@@ -24,7 +25,8 @@ pub struct ManualClock(Arc<AtomicI64>);
 enum Source {
     System,
     Manual(Arc<AtomicI64>),
-    Simulated { start_unix_ms: i64, origin: Instant },
+    Simulated { start_unix_ms: Arc<AtomicI64>, origin: Instant },
+    Bounded(bounded::Bounded, bounded::Reading),
 }
 
 // === impl Clock ===
@@ -43,7 +45,19 @@ impl Clock {
 
     /// A clock that starts at `start_unix_ms` now and moves with tokio's time, paused or simulated.
     pub fn simulated(start_unix_ms: i64) -> Self {
-        Self(Source::Simulated { start_unix_ms, origin: Instant::now() })
+        Self::steppable(start_unix_ms).0
+    }
+
+    /// A simulated clock that its [`ManualClock`] can also step, as an operator or a time daemon would.
+    pub fn steppable(start_unix_ms: i64) -> (Self, ManualClock) {
+        let start_unix_ms = Arc::new(AtomicI64::new(start_unix_ms));
+        let hand = ManualClock(Arc::clone(&start_unix_ms));
+        (Self(Source::Simulated { start_unix_ms, origin: Instant::now() }), hand)
+    }
+
+    /// The host's clock behind this one, with all its jumps. Credentials go by it, because clients sign with theirs.
+    pub fn host(&self) -> Self {
+        if let Source::Bounded(bounded, _) = &self.0 { bounded.host().clone() } else { self.clone() }
     }
 
     /// Milliseconds since the Unix epoch. Negative before 1970, as a host without a battery may believe.
@@ -52,8 +66,9 @@ impl Clock {
             Source::System => system_unix_ms(),
             Source::Manual(now) => now.load(Ordering::SeqCst),
             Source::Simulated { start_unix_ms, origin } => {
-                start_unix_ms.saturating_add(millis(origin.elapsed()))
+                start_unix_ms.load(Ordering::SeqCst).saturating_add(millis(origin.elapsed()))
             }
+            Source::Bounded(bounded, reading) => bounded.unix_ms(*reading),
         }
     }
 }
@@ -64,6 +79,7 @@ impl fmt::Debug for Clock {
             Source::System => "system",
             Source::Manual(_) => "manual",
             Source::Simulated { .. } => "simulated",
+            Source::Bounded(..) => "bounded",
         };
         write!(f, "Clock({source})")
     }
@@ -74,7 +90,12 @@ impl fmt::Debug for Clock {
 impl ManualClock {
     /// Moves the clock forward.
     pub fn advance(&self, by: Duration) {
-        self.0.fetch_add(millis(by), Ordering::SeqCst);
+        self.step(millis(by));
+    }
+
+    /// Moves the clock forward, or back if `by_ms` is negative.
+    pub fn step(&self, by_ms: i64) {
+        self.0.fetch_add(by_ms, Ordering::SeqCst);
     }
 }
 

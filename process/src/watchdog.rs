@@ -1,62 +1,134 @@
-//! systemd's watchdog (`WatchdogSec=`).
+//! Ends a process that makes no progress, so that its supervisor restarts it.
 //!
-//! A keep-alive is sent only after a probe has passed through the main loops of the process. Probes do not depend on other
-//! processes: a restart does not bring back a quorum or a container runtime.
+//! A task sends probes through the main loops of the process. A thread outside every runtime watches that task, and so also
+//! notices a deadlock of all runtime threads. It counts its own ticks instead of measuring time, so a process that was stopped
+//! or suspended loses only one. Each round of probes also sends a keep-alive to systemd (`WatchdogSec=`), which covers a
+//! process that is stopped for good.
+//!
+//! Probes do not depend on other processes: a restart does not bring back a quorum or a container runtime.
 
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::shutdown::{OnError, Shutdown};
 
-/// Keep-alives per timeout, which leaves most of the timeout to a slow probe.
-const KEEP_ALIVES: u32 = 6;
+/// Rounds of probes per timeout, which leaves most of the timeout to a slow probe.
+const ROUNDS: u32 = 6;
 
-/// Completes once the process has shown progress.
+/// The timeout without systemd. It is far longer than an overloaded host delays a thread.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// With systemd the process gives up before it is killed, so that it can say why, but no sooner than this.
+const SHORTEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+const TICK: Duration = Duration::from_secs(1);
+
+/// What is stuck if no probe is under way: the task that sends them does not run.
+const RUNTIME: &str = "the runtime's threads";
+
+/// Completes once a part of the process has shown progress.
 type Probe = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 
 /// The watchdog of this process.
 #[derive(Clone, Default)]
-pub struct Watchdog(Arc<OnceLock<Box<Probe>>>);
+pub struct Watchdog {
+    probes: Arc<Mutex<Vec<(&'static str, Arc<Probe>)>>>,
+}
+
+/// What the watching thread sees of the task.
+struct Progress {
+    waits_for: &'static str,
+    /// Since it last advanced.
+    ticks: u64,
+}
 
 // === impl Watchdog ===
 
 impl Watchdog {
-    /// Starts sending keep-alives if systemd asks for them. Until a probe is set, they show only that tasks are scheduled.
+    /// Watches until `shutdown`. Until a probe is added, it checks only that tasks are scheduled. It does nothing on a
+    /// single-threaded runtime, where time may be simulated.
     pub fn start(shutdown: &Shutdown) -> Self {
         let watchdog = Self::default();
-        if let Some(timeout) = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero()) {
-            let (running, token) = (watchdog.clone(), shutdown.token().clone());
-            shutdown.spawn("watchdog", OnError::Shutdown, async move {
-                token.run_until_cancelled(running.run(timeout, notify)).await;
-                Ok::<(), Infallible>(())
-            });
+        if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            return watchdog;
         }
+        let systemd = sd_notify::watchdog_enabled().filter(|timeout| !timeout.is_zero());
+        let timeout = systemd.map_or(TIMEOUT, |timeout| (timeout * 3 / 4).max(SHORTEST_TIMEOUT));
+        let progress = Arc::new(Mutex::new(Progress { waits_for: RUNTIME, ticks: 0 }));
+        let watched = Arc::downgrade(&progress);
+        let watching = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
+            if let Some(stuck) = watch(&watched, timeout.as_secs(), || std::thread::sleep(TICK)) {
+                end_process(stuck, timeout);
+            }
+        });
+        if let Err(error) = watching {
+            tracing::warn!(%error, "cannot start the watchdog");
+        }
+        let (running, token) = (watchdog.clone(), shutdown.token().clone());
+        shutdown.spawn("watchdog", OnError::Shutdown, async move {
+            let pause = systemd.unwrap_or(TIMEOUT) / ROUNDS;
+            token.run_until_cancelled(running.run(&progress, pause, notify_if(systemd.is_some()))).await;
+            Ok::<(), Infallible>(())
+        });
         watchdog
     }
 
-    /// Makes every further keep-alive wait for `probe`. Only the first call has an effect.
-    pub fn require(&self, probe: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) {
-        drop(self.0.set(Box::new(probe)));
+    /// Adds a probe. `name` says in the log what was stuck.
+    pub fn require(
+        &self,
+        name: &'static str,
+        probe: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static,
+    ) {
+        self.probes.lock().push((name, Arc::new(probe)));
     }
 
-    async fn run(&self, timeout: Duration, notify: impl Fn()) {
+    async fn run(&self, progress: &Mutex<Progress>, pause: Duration, notify: impl Fn()) {
         loop {
-            if let Some(probe) = self.0.get() {
+            let probes = self.probes.lock().clone();
+            for (name, probe) in probes {
+                *progress.lock() = Progress { waits_for: name, ticks: 0 };
                 probe().await;
             }
+            *progress.lock() = Progress { waits_for: RUNTIME, ticks: 0 };
             notify();
-            tokio::time::sleep(timeout / KEEP_ALIVES).await;
+            tokio::time::sleep(pause).await;
         }
     }
 }
 
-fn notify() {
-    if let Err(error) = sd_notify::notify(&[NotifyState::Watchdog]) {
-        tracing::warn!(%error, "cannot send a keep-alive to systemd's watchdog");
+/// Returns what is stuck after so many ticks without progress, or nothing when the task has ended.
+fn watch(progress: &Weak<Mutex<Progress>>, ticks: u64, mut tick: impl FnMut()) -> Option<&'static str> {
+    loop {
+        tick();
+        let progress = progress.upgrade()?;
+        let mut progress = progress.lock();
+        progress.ticks += 1;
+        if progress.ticks >= ticks {
+            return Some(progress.waits_for);
+        }
+    }
+}
+
+fn end_process(stuck: &'static str, timeout: Duration) -> ! {
+    // The log may be what is stuck, so another thread writes to it.
+    let seconds = timeout.as_secs();
+    let report = move || tracing::error!(stuck, seconds, "the process has made no progress; exiting");
+    drop(std::thread::Builder::new().spawn(report));
+    std::thread::sleep(TICK);
+    std::process::exit(1)
+}
+
+fn notify_if(is_expected: bool) -> impl Fn() {
+    move || {
+        if is_expected && let Err(error) = sd_notify::notify(&[NotifyState::Watchdog]) {
+            tracing::warn!(%error, "cannot send a keep-alive to systemd's watchdog");
+        }
     }
 }
 
@@ -66,21 +138,48 @@ mod tests {
 
     use super::*;
 
+    fn progress() -> Arc<Mutex<Progress>> {
+        Arc::new(Mutex::new(Progress { waits_for: RUNTIME, ticks: 0 }))
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn keep_alives_stop_while_the_probe_hangs() {
+    async fn a_probe_that_hangs_stops_the_keep_alives_and_is_named() {
         let (watchdog, lock) = (Watchdog::default(), Arc::new(tokio::sync::Mutex::new(())));
+        let progress = progress();
         let count = async || {
             let sent = Cell::new(0);
-            let running = watchdog.run(Duration::from_secs(60), || sent.set(sent.get() + 1));
+            let running = watchdog.run(&progress, Duration::from_secs(10), || sent.set(sent.get() + 1));
             tokio::time::timeout(Duration::from_secs(55), running).await.unwrap_err();
             sent.get()
         };
         assert_eq!(count().await, 6, "during start-up");
         let needed = lock.clone();
-        watchdog.require(move || Box::pin(futures::FutureExt::map(needed.clone().lock_owned(), drop)));
+        watchdog.require("first", || Box::pin(async {}));
+        watchdog
+            .require("lock", move || Box::pin(futures::FutureExt::map(needed.clone().lock_owned(), drop)));
         let deadlock = lock.lock().await;
         assert_eq!(count().await, 0);
+        assert_eq!(watch(&Arc::downgrade(&progress), 120, || ()), Some("lock"));
         drop(deadlock);
         assert_eq!(count().await, 6);
+    }
+
+    #[test]
+    fn a_runtime_that_runs_no_task_is_stuck_after_the_last_tick() {
+        let (progress, mut ticks) = (progress(), 0);
+        assert_eq!(watch(&Arc::downgrade(&progress), 120, || ticks += 1), Some(RUNTIME));
+        assert_eq!(ticks, 120);
+    }
+
+    #[test]
+    fn a_slow_process_is_watched_until_its_task_ends() {
+        let progress = progress();
+        let (watched, mut task, mut ticks) = (Arc::downgrade(&progress), Some(progress), 0);
+        let tick = || {
+            ticks += 1;
+            task = task.take().filter(|_| ticks < 1_000);
+            task.iter().filter(|_| ticks % 100 == 0).for_each(|progress| progress.lock().ticks = 0);
+        };
+        assert_eq!(watch(&watched, 120, tick), None);
     }
 }

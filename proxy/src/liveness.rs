@@ -19,7 +19,7 @@ pub(crate) fn start(traffic: &Traffic, deployment: String, region: Option<String
         }
     };
     let watched = probe.clone();
-    Watchdog::start(shutdown).require(move || Box::pin(watched()));
+    Watchdog::start(shutdown).require("the routing table or a client thread", move || Box::pin(watched()));
     shutdown.spawn("liveness", OnError::Shutdown, async move {
         token.run_until_cancelled(presence::respond(&deployment, region.as_deref(), probe)).await;
         Ok::<(), Infallible>(())

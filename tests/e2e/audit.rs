@@ -28,6 +28,13 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
     fleet.allow_disturbance();
     fleet.berth(&["cluster", "create", "first"]).await.unwrap();
     has_clusters(&fleet, &["first"]).await;
+    for controller in (0..3).map(Member::Controller) {
+        until("every disk has copied the trail", SOON, async || {
+            ensure!(fleet.metric(controller, "berth_audit_whole").await? > 0.0, "not yet");
+            Ok(())
+        })
+        .await;
+    }
     for controller in (0..3).rev().map(Member::Controller) {
         fleet.kill(controller);
         fleet.lose_disk(controller);
@@ -41,6 +48,35 @@ async fn the_trail_outlives_every_disk_that_it_was_written_to() {
         .await;
     }
     has_clusters(&fleet, &["first"]).await;
+    fleet.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_trail_is_read_with_a_warning_while_one_controller_is_new_and_another_is_down() {
+    let mut fleet = Fleet::builder().controllers(2).spare_controllers(1).agents(0).start().await;
+    fleet.allow_disturbance();
+    fleet.berth(&["cluster", "create", "first"]).await.unwrap();
+    has_clusters(&fleet, &["first"]).await;
+    fleet.start(Member::Controller(2)).await;
+    until("three controllers vote", SOON, async || crate::recovery::voters(&fleet, 3).await).await;
+    // The second is as new as one that has just joined, and cannot complete its copy without the third.
+    fleet.kill(Member::Controller(2));
+    fleet.kill(Member::Controller(1));
+    std::fs::remove_dir_all(fleet.data_dir(Member::Controller(1)).join("audit")).unwrap();
+    fleet.start(Member::Controller(1)).await;
+    has_clusters(&fleet, &["first"]).await;
+    let warns = async |fleet: &Fleet, expected: bool| {
+        until("the warning is right", SOON, async || {
+            let output = fleet.berth_output(&["audit"]).await?;
+            let errors = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success() && errors.contains("may be missing") == expected, "{errors}");
+            Ok(())
+        })
+        .await;
+    };
+    warns(&fleet, true).await;
+    fleet.start(Member::Controller(2)).await;
+    warns(&fleet, false).await;
     fleet.finish().await;
 }
 

@@ -180,3 +180,18 @@ impl Voters {
         self.0.iter().find(|(_, of)| of == address).expect("it votes").0.clone()
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn controllers_compare_their_states_and_clocks() {
+    let fleet = Fleet::builder().controllers(3).agents(0).start().await;
+    until("the leader has compared itself with both followers", SOON, async || {
+        let controllers = fleet.api().controllers().await?;
+        let followers = controllers.iter().filter(|one| !one.leader);
+        let compared =
+            followers.filter(|one| one.state_differs == Some(false) && one.clock_offset_ms.is_some());
+        ensure!(compared.count() == 2, "{controllers:?}");
+        Ok(())
+    })
+    .await;
+    fleet.finish().await;
+}

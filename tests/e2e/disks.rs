@@ -69,6 +69,10 @@ async fn a_full_disk_ends_nobody_and_all_goes_on_once_it_has_room() {
     disks[0].fill();
     let refused = fleet.berth_output(&["cluster", "create", "later"]).await.unwrap();
     assert!(!refused.status.success(), "there is no room to remember it");
+    let (error, directory) = (String::from_utf8_lossy(&refused.stderr), fleet.data_dir(controller));
+    assert!(error.contains("disk is full") && error.contains(directory.to_str().unwrap()), "{error}");
+    assert!(!fleet.berth(&["cluster", "list"]).await.unwrap().contains("later"));
+    fleet.berth(&["backup", "save", fleet.scratch("full.backup").to_str().unwrap()]).await.unwrap();
     assert!(fleet.is_running(controller), "it waits for room");
     disks[0].free();
     until("it takes writes again", SOON, async || {

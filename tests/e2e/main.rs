@@ -11,6 +11,7 @@ mod blue_green;
 mod build;
 mod capacity;
 mod capacity_clients;
+mod clocks;
 mod cloudformation;
 mod command_line;
 mod compose;

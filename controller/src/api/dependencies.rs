@@ -2,6 +2,7 @@
 
 use berth_model::command::{Command, Outcome};
 use berth_model::core::id::{InstanceId, Revision};
+use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_proto::admin::v1 as admin;
 use berth_proto::agent::v1 as agent;
@@ -80,6 +81,9 @@ pub trait Membership: Send + Sync + 'static {
     async fn keys(&self, own: ControllerKeys) -> Vec<ControllerKeys> {
         vec![own]
     }
+
+    /// Sets cluster time to the clock of this controller's host. Returns the time before and after.
+    async fn reset_time(&self) -> Result<(Timestamp, Timestamp), ProposeError>;
 
     /// Takes one out for good.
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError>;

@@ -348,6 +348,10 @@ fn proposed(error: &ProposeError) -> Status {
                 "This feature requires a newer version on some controllers. Upgrade all controllers.";
             status(Code::FailedPrecondition, Exception::Client.name(), message)
         }
+        ProposeError::DiskFull(directory) => {
+            let message = format!("The controller's disk is full. Free some space for {directory}.");
+            status(Code::Internal, server, message)
+        }
         ProposeError::TooLarge { bytes } => {
             let message = format!("The request is too large: the resulting change is {bytes} bytes.");
             status(Code::InvalidArgument, Exception::InvalidParameter.name(), message)

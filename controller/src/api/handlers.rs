@@ -253,6 +253,11 @@ impl Shared {
         Timestamp::from_unix_ms(self.parts.clock.unix_ms())
     }
 
+    /// The time by the host's clock, for the expiry of credentials.
+    pub(crate) fn host_now(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.parts.clock.host().unix_ms())
+    }
+
     /// Carries out what `decide` makes of the newest state. When somebody else was faster, it decides again.
     async fn carry_out(&self, caller: &Caller, decide: &mut Decide<'_>) -> Result<Made, Error> {
         let seed = self.parts.entropy.u128();

@@ -13,6 +13,7 @@ use berth_model::core::id::Revision;
 use berth_model::core::time::Timestamp;
 use berth_model::state::View;
 use berth_process::clock::Clock;
+use berth_process::clock::bounded::Bounded;
 use berth_process::clock::steady::Steady;
 use berth_process::entropy::Entropy;
 use berth_process::identity::AccessKey;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 #[cfg(test)]
 use super::MemoryDisk;
 use super::basis::{Condition, Lead, Optimism};
+use super::comparison::Findings;
 use super::directory::Directory;
 use super::disk::Disk;
 use super::entrance::{self, Opened, Stores};
@@ -117,7 +119,10 @@ struct Inner {
     id: ControllerId,
     address: String,
     config: Config,
+    bounded: Bounded,
+    /// The reading of `bounded`.
     clock: Clock,
+    findings: Findings,
     /// What commands are stamped with.
     steady: Steady,
     entropy: Entropy,
@@ -239,6 +244,10 @@ impl Consensus {
 
     /// A view that has every write which was acknowledged before this was called, by whichever controller.
     pub async fn linearize(&self) -> Result<View, ReadError> {
+        // Raft may be waiting for the disk. Nobody else can have acknowledged anything.
+        if self.is_alone_on_full_disk(0) && self.0.leadership.borrow().is_leader {
+            return Ok(self.view());
+        }
         let deadline = Instant::now() + self.config().read_timeout.get();
         let revision = self.read_revision(deadline).await?;
         match tokio::time::timeout_at(deadline, self.0.feed.wait_for_revision(revision)).await {
@@ -283,12 +292,14 @@ impl Consensus {
     /// The revision that a read which begins now has to wait for.
     pub(super) async fn read_revision(&self, deadline: Instant) -> Result<Revision, ReadError> {
         loop {
-            let last = match self.0.read_index.get().await {
-                Ok(index) => return Ok(index.revision),
-                Err(RoundError::Stopping) => return Err(ReadError::Stopping),
-                Err(RoundError::Overloaded) => return Err(ReadError::Overloaded),
-                Err(error @ (RoundError::NoLeader | RoundError::Unconfirmed(_))) => error,
-            };
+            let round = tokio::time::timeout_at(deadline, self.0.read_index.get()).await;
+            let last =
+                match round.unwrap_or_else(|_elapsed| Err(RoundError::Unconfirmed("no response".into()))) {
+                    Ok(index) => return Ok(index.revision),
+                    Err(RoundError::Stopping) => return Err(ReadError::Stopping),
+                    Err(RoundError::Overloaded) => return Err(ReadError::Overloaded),
+                    Err(error @ (RoundError::NoLeader | RoundError::Unconfirmed(_))) => error,
+                };
             if Instant::now() + READ_PAUSE >= deadline {
                 return Err(ReadError::NoLeader(last.to_string()));
             }
@@ -333,14 +344,27 @@ impl Consensus {
         &self.0.config
     }
 
+    /// The host's clock without its jumps; see [`super::time`].
     pub(crate) fn clock(&self) -> &Clock {
         &self.0.clock
     }
 
     /// The time for what goes into the log, and for what is compared with what is in it.
     pub(crate) fn now(&self) -> Timestamp {
-        let newest = self.feed().view().newest().unix_ms();
-        Timestamp::from_unix_ms(self.0.steady.unix_ms(newest))
+        Timestamp::from_unix_ms(self.0.steady.unix_ms(|| self.feed().view().newest().unix_ms()))
+    }
+
+    pub(super) fn bounded(&self) -> &Bounded {
+        &self.0.bounded
+    }
+
+    pub(super) fn findings(&self) -> &Findings {
+        &self.0.findings
+    }
+
+    /// Where the log is; nothing when it is kept in memory.
+    pub(super) fn data_dir(&self) -> Option<&Path> {
+        self.0.disk.as_ref().map(|disk| disk.data_dir())
     }
 
     pub(crate) fn entropy(&self) -> &Entropy {

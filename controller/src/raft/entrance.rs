@@ -326,6 +326,7 @@ mod tests {
             acknowledged,
             level: 0,
             has_cluster: true,
+            ..GreetResponse::default()
         };
         let follower =
             GreetResponse { controller_id: 3, takes_part: false, acknowledged: None, ..answer.clone() };

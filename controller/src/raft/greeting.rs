@@ -125,6 +125,10 @@ impl Consensus {
             acknowledged: replicated.and_then(|logs| logs.get(&id).copied().flatten()).map(|log| log.index),
             level: level::KNOWN,
             has_cluster: metrics.membership_config.membership().nodes().next().is_some(),
+            host_clock_ms: Some(self.bounded().host().unix_ms()),
+            has_clock_jumped: self.bounded().jump_ms().is_some(),
+            version: super::digests::version(),
+            digests: self.findings().digests.own(),
         }
     }
 

@@ -96,6 +96,7 @@ impl From<Member> for berth_proto::admin::v1::Controller {
             leader: member.leader,
             log_index: member.log_index,
             reachable: member.reachable,
+            ..Self::default()
         }
     }
 }

@@ -69,6 +69,26 @@ impl Gauges {
                 index(metrics.purged),
             ),
             ("proposals_in_flight", "Pending proposals", count(self.0.submitter().in_flight())),
+            (
+                "clock_offset_seconds",
+                "How far the host's clock is ahead of cluster time",
+                self.0.clock_offset_ms() / 1_000,
+            ),
+            (
+                "clock_skew_seconds",
+                "Largest difference between the host's clock and another controller's",
+                self.0.findings().largest_skew_ms() / 1_000,
+            ),
+            (
+                "expiry_hold_seconds",
+                "How much longer deletions for age ignore a jump of the clock",
+                number(self.0.bounded().expiry().hold_ms / 1_000),
+            ),
+            (
+                "diverged_members",
+                "Controllers whose state differs from this one's",
+                count(self.0.findings().digests.differences().values().filter(|differs| **differs).count()),
+            ),
         ];
         values.extend(
             silence.map(|ms| {

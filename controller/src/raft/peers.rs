@@ -5,10 +5,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_process::clock::Clock;
 use berth_process::net::Connector;
 use berth_process::token::Signer;
 use berth_proto::peer::v1::peers_client::PeersClient;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -29,6 +31,8 @@ pub(super) struct Peers {
     /// How long a controller may be silent before it does not count as reachable.
     silence_max: Duration,
     state: Arc<Mutex<State>>,
+    /// Raft's runtime, which runs the shared connections whoever opens them.
+    runtime: Handle,
 }
 
 #[derive(Default)]
@@ -79,7 +83,14 @@ impl Consensus {
 
 impl Peers {
     pub(super) fn new(connector: Connector, signer: Signer, silence_max: Duration) -> Self {
-        Self { connector, signer, silence_max, state: Arc::default() }
+        Self { connector, signer, silence_max, state: Arc::default(), runtime: Handle::current() }
+    }
+
+    /// The same controllers over new connections, whose tokens are signed at the time of `clock`.
+    pub(super) fn with_clock(&self, clock: Clock) -> Self {
+        let state = State { places: self.state.lock().places.clone(), ..State::default() };
+        let signer = self.signer.clone().with_clock(clock);
+        Self { signer, state: Arc::new(Mutex::new(state)), ..self.clone() }
     }
 
     /// Signs the calls of all clients.
@@ -96,6 +107,7 @@ impl Peers {
         if state.clients.len() >= PEER_ADDRESSES {
             state.clients.clear();
         }
+        let _entered = self.runtime.enter();
         let client = self.connect(address);
         state.clients.insert(address.to_owned(), client.clone());
         client

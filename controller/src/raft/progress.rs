@@ -1,6 +1,5 @@
-//! The controller's probe for systemd's watchdog. It needs neither a leader nor a quorum.
+//! The controller's probe for the watchdog. It needs neither a leader nor a quorum.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Consensus;
@@ -13,8 +12,8 @@ const DISK_POLL: Duration = Duration::from_secs(1);
 
 impl Consensus {
     /// Completes once Raft's main loop has responded and the state machine is current or has advanced.
-    /// Also completes if the disk of `directory` is full: writes wait on purpose then, and a restart would not help.
-    pub(crate) async fn shows_progress(self, directory: Option<PathBuf>) {
+    /// Also completes if the disk is full: writes wait on purpose then, and a restart would not help.
+    pub(crate) async fn shows_progress(self) {
         let mut probe = std::pin::pin!(async {
             let applied = self.view().revision();
             // Either call fails only if consensus has stopped, which ends the process.
@@ -22,8 +21,7 @@ impl Consensus {
                 let _ = self.feed().wait_for_revision(committed.index.min(applied + 1)).await;
             }
         });
-        let is_full =
-            || directory.as_deref().is_some_and(|path| Space::of(path).is_ok_and(Space::is_used_up));
+        let is_full = || self.data_dir().is_some_and(|path| Space::of(path).is_ok_and(Space::is_used_up));
         while tokio::time::timeout(DISK_POLL, &mut probe).await.is_err() && !is_full() {}
     }
 }

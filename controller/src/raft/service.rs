@@ -101,9 +101,8 @@ impl PeerService {
         let accepted = self.keyring.iter().flat_map(|keyring| keyring.identity().accepted());
         let mut keys = accepted.map(|keys| &keys.peer_key).chain([self.consensus.peer_key()]);
         let key = keys.find(|key| key.access_key_id == id).ok_or(token::Error::Signature);
-        let now_unix_ms = self.consensus.clock().unix_ms();
-        let verified = key.and_then(|key| token::verify(token, &key.secret_access_key, now_unix_ms));
-        verified.map(drop).map_err(|error| unauthenticated(&error))
+        let verified = key.and_then(|key| self.consensus.verify_peer(token, &key.secret_access_key));
+        verified.map_err(|error| unauthenticated(&error))
     }
 
     async fn submit(&self, envelope: Bytes, term: Option<u64>) -> Answer {
@@ -393,7 +392,7 @@ impl Peers for PeerService {
         request: Request<ListControllersRequest>,
     ) -> Result<Response<ListControllersResponse>, Status> {
         self.open(request)?;
-        let controllers = self.consensus.members().into_iter().map(Into::into).collect();
+        let controllers = self.consensus.controllers();
         Ok(Response::new(ListControllersResponse { controllers, ..ListControllersResponse::default() }))
     }
 

@@ -15,6 +15,7 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
 use tokio::time::Instant;
 
+use super::digests::{self, Digests};
 use super::proposal::{Proposal, Replies};
 use super::snapshot_store::{SnapshotError, SnapshotIo, SnapshotStore};
 use super::storage_error::storage_error;
@@ -29,6 +30,7 @@ pub(super) struct StateMachine {
     membership: StoredMembership,
     snapshots: SnapshotStore,
     publisher: Publisher,
+    digests: Digests,
 }
 
 /// The state as it was when a snapshot was asked for.
@@ -63,7 +65,20 @@ impl StateMachine {
     ) -> Self {
         let (meta, state) = newest.unwrap_or_default();
         publisher.replace(Arc::new(state.clone()));
-        Self { id, state, applied: meta.last_log_id, membership: meta.last_membership, snapshots, publisher }
+        Self {
+            id,
+            state,
+            applied: meta.last_log_id,
+            membership: meta.last_membership,
+            snapshots,
+            publisher,
+            digests: Digests::default(),
+        }
+    }
+
+    /// Where its checkpoints go.
+    pub(super) fn digests(&self) -> Digests {
+        self.digests.clone()
     }
 
     /// The state as it is.
@@ -143,7 +158,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let (mut replies, mut changes) = (Vec::with_capacity(entries.len()), Vec::new());
         let mut turn = Instant::now();
         for entry in entries {
+            let before = self.state.newest();
             replies.push(self.apply_entry(entry, &mut changes)?);
+            if digests::is_checkpoint(before, self.state.newest()) {
+                self.digests.offer(Arc::new(self.state.clone()));
+            }
             if turn.elapsed() > TURN {
                 tokio::task::yield_now().await;
                 turn = Instant::now();

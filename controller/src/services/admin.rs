@@ -74,6 +74,15 @@ impl Admin for Handlers {
         Ok(Response::new(pb::RemoveControllerResponse {}))
     }
 
+    async fn reset_cluster_time(
+        &self,
+        _: Request<pb::ResetClusterTimeRequest>,
+    ) -> Answer<pb::ResetClusterTimeResponse> {
+        let (before, after) = self.shared().parts.membership.reset_time().await.map_err(Error::from)?;
+        let (previous_time, time) = (Some(before.to_message()), Some(after.to_message()));
+        Ok(Response::new(pb::ResetClusterTimeResponse { previous_time, time }))
+    }
+
     async fn list_reconcilers(
         &self,
         _: Request<pb::ListReconcilersRequest>,

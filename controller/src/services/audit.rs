@@ -59,6 +59,7 @@ impl Audit for Handlers {
             };
             loop {
                 let found = archive.read(read.clone()).await.map_err(Error::from)?;
+                summary.is_truncated |= found.mark.is_some_and(|mark| !mark.is_whole);
                 found.events.into_iter().for_each(|found| summary.add(found));
                 read.until = found.reached.filter(|_| found.is_partial);
                 if read.until.is_none() || Instant::now() >= deadline {

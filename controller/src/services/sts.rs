@@ -63,7 +63,7 @@ impl SecurityTokens for Handlers {
             return Err(Error::from(ApiError::invalid(text)).into());
         }
         let shared = self.shared();
-        let wanted_unix_ms = shared.parts.clock.unix_ms() + i64::from(seconds) * 1_000;
+        let wanted_unix_ms = shared.parts.clock.host().unix_ms() + i64::from(seconds) * 1_000;
         let own_unix_ms = principal.temporary.as_ref().map_or(i64::MAX, |claims| claims.until_unix_ms);
         let (parent, until_unix_ms) = (principal.access_key_id.to_string(), wanted_unix_ms.min(own_unix_ms));
         let credentials = Some(shared.credentials(Claims { parent, until_unix_ms, ..Claims::default() }));
@@ -118,7 +118,7 @@ impl SecurityTokens for Handlers {
             let text = format!("No OpenIDConnect provider found in your account for {issuer}");
             Error::from(ApiError::new(invalid, text))
         })?;
-        let now = shared.parts.clock.unix_ms();
+        let now = shared.parts.clock.host().unix_ms();
         let claims = shared.providers.check(token, provider, now).await.map_err(Error::from)?;
         let first = |name: &str| claims.get(name).and_then(|all| all.first()).cloned();
         let (subject, audience) = (first("sub"), first("aud"));
@@ -185,7 +185,7 @@ impl Shared {
         view: &Installation,
     ) -> (Option<pb::Credentials>, Option<pb::AssumedRoleUser>) {
         let user = session::user(&assumed, view.scope());
-        let until_unix_ms = self.parts.clock.unix_ms() + i64::from(seconds) * 1_000;
+        let until_unix_ms = self.parts.clock.host().unix_ms() + i64::from(seconds) * 1_000;
         (Some(self.credentials(Claims { assumed: Some(assumed), until_unix_ms, ..base })), Some(user))
     }
 

@@ -55,7 +55,7 @@ impl TaskEndpoints for Handlers {
             return Err(ApiError::client("The task has no role.").into_status());
         };
         let shared = self.shared();
-        let until = shared.now().plus(CREDENTIALS);
+        let until = shared.host_now().plus(CREDENTIALS);
         let role = TaskRole {
             role_arn: role_arn.clone(),
             task_id: task.id.to_string(),

@@ -40,6 +40,7 @@ use crate::session::{self, Sessions};
 use crate::store::blobs::Blobs;
 use crate::store::logs::{self, Disk, Quorum};
 use crate::store::metrics::MetricStore;
+use crate::threads::Threads;
 use crate::traffic::observations::{self, Targets};
 use crate::traffic::{Heard, Proxies, heartbeat};
 use crate::turns::Turns;
@@ -166,18 +167,13 @@ impl Assembled {
         let internal = Internal { routes: routes.clone(), entropy: entropy.clone() };
         let client = Client::new(Arc::new(internal), api.handlers());
         let transport = if config.aws_tls { Transport::Tls } else { Transport::Plain };
-        let aws = Endpoint::new(
-            &api,
-            routes.clone(),
-            (clock.clone(), entropy.clone()),
-            transport,
-            shutdown.child(),
-        );
+        let aws =
+            Endpoint::new(&api, routes.clone(), (clock.host(), entropy.clone()), transport, shutdown.child());
         let console = Console::new(
             &api,
             routes.clone(),
             consensus.feed().clone(),
-            (clock.clone(), entropy.clone()),
+            (clock.host(), entropy.clone()),
             transport,
             shutdown.child(),
         );
@@ -252,7 +248,7 @@ impl Assembled {
     }
 
     /// Starts what only makes sense for a controller that takes part.
-    pub(super) fn start(self, consensus: &Consensus, shutdown: &Shutdown) {
+    pub(super) fn start(self, consensus: &Consensus, threads: &Threads, shutdown: &Shutdown) {
         let until = |name, future: futures::future::BoxFuture<'static, ()>| {
             let token = shutdown.token().clone();
             shutdown.spawn(name, OnError::Shutdown, async move {
@@ -263,7 +259,7 @@ impl Assembled {
         until("manifests", Box::pin(self.sessions.clone().follow(consensus.feed().clone())));
         let samples = self.sessions.samples().clone();
         let clock = || consensus.clock().clone();
-        until("metrics", Box::pin(store::metrics::keep(self.metrics.clone(), clock())));
+        until("metrics", Box::pin(store::metrics::keep(self.metrics.clone(), consensus.expiry_clock())));
         until(
             "metric replication",
             Box::pin(store::metrics::fill(self.metrics.clone(), consensus.clone(), clock())),
@@ -300,6 +296,7 @@ impl Assembled {
         };
         let lead =
             leader::run(consensus.clone(), (self.context, self.job), begin, self.current, shutdown.clone());
+        let _entered = threads.enter();
         until("leader", Box::pin(lead));
     }
 }

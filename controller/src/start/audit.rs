@@ -50,9 +50,10 @@ impl Audit {
         shutdown.spawn("audit archive", OnError::Shutdown, writer.run(stop.clone(), entropy.clone()));
         let quorum = Quorum::new(consensus.clone(), Some(disk.clone()), shutdown.child()).of(Kind::Audit);
         let archive: Arc<dyn LogArchive> = Arc::new(quorum.clone());
-        let trail = Trail::new(Some(archive), scope, clock.clone(), entropy.clone());
+        let trail = Trail::new(Some(archive), scope, clock, entropy.clone());
         let copies = fill(disk.clone(), quorum, entropy.clone());
-        let jobs = Box::pin(join3(trail.clone().run(), copies, sweep(disk.clone(), clock)));
+        let jobs =
+            Box::pin(join3(trail.clone().run(), copies, sweep(disk.clone(), consensus.expiry_clock())));
         let token = stop.clone();
         shutdown.spawn("audit trail", OnError::Shutdown, async move {
             token.run_until_cancelled_owned(jobs).await;

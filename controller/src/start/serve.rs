@@ -12,6 +12,7 @@ use tonic::service::Routes;
 
 use super::Error;
 use crate::raft::Consensus;
+use crate::threads::Threads;
 
 /// Ready while there is a leader, and a majority that confirms it: less, and no call would be answered.
 pub(super) fn follow_readiness(consensus: &Consensus, readiness: Readiness, shutdown: &Shutdown) {
@@ -53,9 +54,10 @@ pub(super) fn serve_aws(
     listen: net::TcpListen,
     routes: Routes,
     certificate: Option<tls::ServerCertificate>,
+    threads: &Threads,
     shutdown: &Shutdown,
 ) {
-    let serving = shutdown.clone();
+    let (serving, _entered) = (shutdown.clone(), threads.enter());
     shutdown.spawn("aws", OnError::Shutdown, async move {
         net::serve_with(Protocol::Http1, routes, listen, certificate, &serving).await
     });

@@ -4,7 +4,8 @@
 //! events ([`Quorum::store`]) sends them to every controller and answers when a majority has them on disk. A read
 //! ([`Quorum::read`]) asks all and needs a majority, so it sees whatever was acknowledged. Events have the position
 //! that their writer gave them, so one that is sent twice is one. A controller that is new copies what was written before
-//! it came ([`fill`]); until it has, it is asked and does not count ([`completeness`]).
+//! it came ([`fill`]); until it has, it is asked and does not count ([`completeness`]). A read whose majority has too few
+//! that count returns what they have, with a warning.
 //!
 //! On each disk ([`Disk`]) events are in *slices*, by when they arrived: when there is too much, the oldest slice goes as a
 //! whole, which costs nothing. Within a slice they are sorted by stream and position.
@@ -42,7 +43,7 @@ pub trait LogArchive: Send + Sync + 'static {
     /// Adds to a stream, makes it, or deletes it. A majority of the controllers has it on disk when this returns.
     async fn store(&self, request: peer::StoreLogsRequest) -> Result<(), Unavailable>;
 
-    /// Events, as a majority of the controllers has them.
+    /// Events, as a majority of the controllers has them. The mark says whether that is all there is.
     async fn read(
         &self,
         request: peer::ReadLogEventsRequest,

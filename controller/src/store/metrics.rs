@@ -53,6 +53,8 @@ struct Inner {
 /// What is in memory.
 #[derive(Default)]
 struct Head {
+    /// Whether the first copy from the other controllers is still under way.
+    is_copying: bool,
     /// Minutes that are in no block yet.
     recent: BTreeMap<Key, BTreeMap<u32, Stats>>,
     /// Every metric of the last days, and its last minute.
@@ -110,6 +112,9 @@ impl MetricStore {
 
     /// The metrics of a region, by its name.
     pub fn of(&self, region: &str) -> OfRegion {
+        if self.0.head.lock().is_copying {
+            crate::warning::add("Older data points may be missing: this controller is still copying them.");
+        }
         OfRegion { store: self.clone(), region: region.to_owned() }
     }
 

@@ -87,7 +87,7 @@ macro_rules! operations {
             fn send(channel: Signed, request: Self) -> Answer<Self::Response> {
                 Box::pin(async move {
                     let mut client = $client::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
-                    client.$method(request).await.map(tonic::Response::into_inner)
+                    client.$method(request).await.map(crate::client::warning::report)
                 })
             }
         }
@@ -101,7 +101,7 @@ macro_rules! streams {
             fn open(channel: Signed, request: Self) -> Answer<tonic::Streaming<Self::Item>> {
                 Box::pin(async move {
                     let mut client = $client::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
-                    client.$method(request).await.map(tonic::Response::into_inner)
+                    client.$method(request).await.map(crate::client::warning::report)
                 })
             }
         }
@@ -233,6 +233,7 @@ operations! { admin, AccessClient:
 operations! { admin, AdminClient:
     ListControllersRequest => ListControllersResponse by list_controllers, safe;
     RemoveControllerRequest => RemoveControllerResponse by remove_controller, safe;
+    ResetClusterTimeRequest => ResetClusterTimeResponse by reset_cluster_time, safe;
     ListReconcilersRequest => ListReconcilersResponse by list_reconcilers, safe;
     RollBackServiceRequest => RollBackServiceResponse by roll_back_service, never;
     ReadUsageRequest => ReadUsageResponse by read_usage, safe;
@@ -431,6 +432,7 @@ described! { "berth.admin.v1", admin:
     DescribeAccessModeRequest, UpdateAccessModeRequest, AccessMode,
     DescribeNamesRequest, DescribeNamesResponse, DescribeLoadRequest, DescribeLoadResponse,
     ListControllersRequest, ListControllersResponse, RemoveControllerRequest, RemoveControllerResponse,
+    ResetClusterTimeRequest, ResetClusterTimeResponse,
     ListReconcilersRequest, ListReconcilersResponse, RollBackServiceRequest, RollBackServiceResponse,
     WatchEventsRequest, Event, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, SaveBackupRequest, BackupPart,
     WhoAmIRequest, WhoAmIResponse,

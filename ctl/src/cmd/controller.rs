@@ -1,10 +1,11 @@
 //! `berth controller`: who decides.
 
-use berth_proto::admin::v1::{ListControllersRequest, RemoveControllerRequest};
+use berth_proto::admin::v1::{ListControllersRequest, RemoveControllerRequest, ResetClusterTimeRequest};
 use clap::Subcommand;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::time::date_time;
 use crate::view;
 
 /// Controllers: who decides
@@ -19,6 +20,10 @@ pub(crate) enum Controller {
         /// Controller ID or ID prefix
         id: String,
     },
+    /// Set cluster time to a controller's clock, after a wrong clock has moved it
+    ///
+    /// Correct the clocks of all controllers first. Timestamps that are already stored do not change.
+    ResetTime,
 }
 
 // === impl Controller ===
@@ -32,11 +37,19 @@ impl Controller {
                 &response,
                 || response.controllers.iter().map(|one| one.controller_id.clone()).collect(),
                 || {
-                    context
-                        .output
-                        .table(&view::admin::controllers(&response.controllers), "No controllers found.")
+                    let table = view::admin::controllers(&response.controllers);
+                    context.output.table(&table, "No controllers found.")
+                        + &view::admin::controller_problems(&response.controllers)
                 },
             )?,
+            Self::ResetTime => {
+                let reset = client.call(ResetClusterTimeRequest {}).await?;
+                let (before, after) =
+                    (date_time(reset.previous_time.as_ref()), date_time(reset.time.as_ref()));
+                context.output.result(&reset, Vec::new, || {
+                    format!("Cluster time was {before} and is now {after}.\n")
+                })?;
+            }
             Self::Remove { id } => {
                 let mut fits = response.controllers.iter().filter(|one| one.controller_id.starts_with(&id));
                 let (Some(one), None) = (fits.next(), fits.next()) else {

@@ -4,7 +4,10 @@ use berth_proto::admin::v1::{Controller, Event, Reconciler};
 
 use crate::names::short_id;
 use crate::table::{Cell, Keep, Table, Tone};
-use crate::time::{age, time_of_day};
+use crate::time::{age, span_ms, time_of_day};
+
+/// A clock that differs from cluster time by more than this is pointed out.
+const CLOCK_TOLERANCE_MS: i64 = 5_000;
 
 /// One line a controller.
 pub(crate) fn controllers(controllers: &[Controller]) -> Table {
@@ -30,6 +33,25 @@ pub(crate) fn controllers(controllers: &[Controller]) -> Table {
         ]);
     }
     table
+}
+
+/// A line for each wrong clock and each state that differs.
+pub(crate) fn controller_problems(controllers: &[Controller]) -> String {
+    let mut text = String::new();
+    for controller in controllers {
+        let (id, offset_ms) = (&controller.controller_id, controller.clock_offset_ms());
+        if offset_ms.saturating_abs() > CLOCK_TOLERANCE_MS {
+            let (span, side) =
+                (span_ms(offset_ms.saturating_abs()), if offset_ms > 0 { "ahead of" } else { "behind" });
+            text += &format!(
+                "The clock of {id} is {span} {side} cluster time. If the clock is right, run `berth controller reset-time`.\n"
+            );
+        }
+        if controller.state_differs() {
+            text += &format!("The state of {id} differs from the leader's.\n");
+        }
+    }
+    text
 }
 
 /// One line a reconciler.
@@ -127,6 +149,7 @@ mod tests {
             leader,
             log_index: leader.then_some(42),
             reachable,
+            ..Controller::default()
         };
         let expected = "\
 CONTROLLER  ADDRESS  ROLE      REACHABLE  LOG INDEX
@@ -135,6 +158,22 @@ b2          b2:7400  follower  no         -
 ";
         let text = controllers(&[controller("a1", true, true), controller("b2", false, false)]);
         assert_eq!(text.render(Surface::default()), expected);
+    }
+
+    #[test]
+    fn a_wrong_clock_and_a_different_state_are_pointed_out() {
+        let problems = |clock_offset_ms, state_differs| {
+            let controller_id = "a1".to_owned();
+            controller_problems(&[Controller {
+                controller_id,
+                clock_offset_ms,
+                state_differs,
+                ..Controller::default()
+            }])
+        };
+        assert_eq!(problems(Some(300), Some(false)) + &problems(None, None), "");
+        assert!(problems(Some(-7_200_000), None).contains("behind cluster time"));
+        assert_eq!(problems(None, Some(true)), "The state of a1 differs from the leader's.\n");
     }
 
     #[test]

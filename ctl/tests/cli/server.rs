@@ -17,9 +17,9 @@ use berth_proto::admin::v1::{
     DescribeSecurityGroupsRequest, DescribeSecurityGroupsResponse, Event, ListAccessKeysRequest,
     ListAccessKeysResponse, ListControllersRequest, ListControllersResponse, ListReconcilersRequest,
     ListReconcilersResponse, ReadLogsRequest, ReadUsageRequest, ReadUsageResponse, RemoveControllerRequest,
-    RemoveControllerResponse, RollBackServiceRequest, RollBackServiceResponse, SaveBackupRequest,
-    UpdateAccessKeyRequest, UpdateAccessKeyResponse, WatchEventsRequest, WhoAmIRequest, WhoAmIResponse,
-    conduit_request,
+    RemoveControllerResponse, ResetClusterTimeRequest, ResetClusterTimeResponse, RollBackServiceRequest,
+    RollBackServiceResponse, SaveBackupRequest, UpdateAccessKeyRequest, UpdateAccessKeyResponse,
+    WatchEventsRequest, WhoAmIRequest, WhoAmIResponse, conduit_request,
 };
 use berth_proto::agent::v1::{ConduitOutput, LogChunk};
 use berth_proto::ecs::v1::clusters_server::{Clusters, ClustersServer};
@@ -352,6 +352,7 @@ impl Admin for Server {
     unused! {
         list_controllers(ListControllersRequest) -> ListControllersResponse;
         remove_controller(RemoveControllerRequest) -> RemoveControllerResponse;
+        reset_cluster_time(ResetClusterTimeRequest) -> ResetClusterTimeResponse;
         list_reconcilers(ListReconcilersRequest) -> ListReconcilersResponse;
         roll_back_service(RollBackServiceRequest) -> RollBackServiceResponse;
         read_usage(ReadUsageRequest) -> ReadUsageResponse;

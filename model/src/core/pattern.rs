@@ -1,34 +1,61 @@
 //! Patterns in which `*` stands for any text and `?` for any character, as AWS has them in filters and policies.
 
-/// Whether a text is as a pattern says.
+/// Whether a text matches a pattern. The work is at most [`cost`].
 pub fn is_like(text: &str, pattern: &str) -> bool {
-    let (text, pattern): (Vec<char>, Vec<char>) = (text.chars().collect(), pattern.chars().collect());
-    let (mut at, mut of) = (0, 0);
-    // Where to go on when what follows the last `*` does not fit: behind it, one further in the text.
-    let mut again = None;
-    while at < text.len() {
-        match pattern.get(of) {
-            Some('*') => {
-                again = Some((at, of + 1));
-                of += 1;
-            }
-            Some(expected) if *expected == '?' || *expected == text[at] => {
-                at += 1;
-                of += 1;
-            }
-            _ => {
-                let Some((from, behind)) = again else { return false };
-                again = Some((from + 1, behind));
-                (at, of) = (from + 1, behind);
-            }
-        }
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return strip(text.chars(), pattern.chars()).is_some_and(|rest| rest.as_str().is_empty());
+    };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let Some(mut between) = strip(text.chars(), first.chars()) else { return false };
+    if strip(between.by_ref().rev(), last.chars().rev()).is_none() {
+        return false;
     }
-    pattern[of..].iter().all(|left| *left == '*')
+    // The leftmost match of each part leaves the most for the others, so nothing is tried twice.
+    middle.split('*').try_fold(between.as_str(), after).is_some()
+}
+
+/// The steps that [`is_like`] takes at most for a pattern: so many for each text, and so many for each byte of it.
+pub fn cost(pattern: &str) -> (usize, usize) {
+    let searched = pattern.split_once('*').and_then(|(_, rest)| rest.rsplit_once('*'));
+    let parts = searched.into_iter().flat_map(|(middle, _)| middle.split('*'));
+    (pattern.len(), parts.filter(|part| part.contains('?')).map(str::len).max().unwrap_or(1))
+}
+
+/// The rest of a text that begins with a part of a pattern.
+fn strip<T: Iterator<Item = char>>(mut text: T, mut part: impl Iterator<Item = char>) -> Option<T> {
+    part.all(|expected| text.next().is_some_and(|found| expected == '?' || expected == found)).then_some(text)
+}
+
+/// What follows the first match of a part of a pattern.
+fn after<'a>(text: &'a str, part: &str) -> Option<&'a str> {
+    if !part.contains('?') {
+        return text.split_once(part).map(|(_, rest)| rest);
+    }
+    text.char_indices().find_map(|(at, _)| strip(text[at..].chars(), part.chars())).map(|rest| rest.as_str())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn by_definition(text: &[char], pattern: &[char]) -> bool {
+        match pattern {
+            [] => text.is_empty(),
+            ['*', rest @ ..] => (0..=text.len()).any(|at| by_definition(&text[at..], rest)),
+            [one, rest @ ..] => {
+                text.first().is_some_and(|first| *one == '?' || one == first)
+                    && by_definition(&text[1..], rest)
+            }
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn matching_agrees_with_the_definition(text in "[aé*]{0,6}", pattern in "[aé*?]{0,6}") {
+            let chars = |text: &str| text.chars().collect::<Vec<_>>();
+            proptest::prop_assert_eq!(is_like(&text, &pattern), by_definition(&chars(&text), &chars(&pattern)));
+        }
+    }
 
     #[test]
     fn a_pattern_has_signs_for_any_text_and_any_character() {

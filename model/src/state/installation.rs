@@ -55,6 +55,9 @@ pub struct Installation {
     /// When the newest command was issued that changed anything.
     #[serde(default)]
     pub(crate) newest: Timestamp,
+    /// The times that the last reset of cluster time left behind. Commands that were in flight then are stamped with them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) abandoned_time: Option<(Timestamp, Timestamp)>,
     /// The home region. Its revision is the installation's.
     #[serde(skip)]
     pub(crate) home: RegionView,

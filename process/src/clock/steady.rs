@@ -28,6 +28,8 @@ pub struct Steady {
 struct Ahead {
     unix_ms: i64,
     since: Instant,
+    /// The newest written time that was seen since.
+    newest: i64,
     told: Option<Instant>,
 }
 
@@ -39,10 +41,12 @@ impl Steady {
         Self { clock, ahead: Arc::default() }
     }
 
-    /// Milliseconds since the Unix epoch; no less than `newest`, which somebody wrote down.
-    pub fn unix_ms(&self, newest: i64) -> i64 {
-        let (clock, now) = (self.clock.unix_ms(), Instant::now());
+    /// Milliseconds since the Unix epoch; no less than the newest time that anybody wrote. If that goes back, somebody has
+    /// reset it, and this time goes back too. It is read under the lock, so that a late caller is not taken for a reset.
+    pub fn unix_ms(&self, newest: impl FnOnce() -> i64) -> i64 {
         let mut ahead = self.ahead.lock();
+        let (newest, clock, now) = (newest(), self.clock.unix_ms(), Instant::now());
+        *ahead = ahead.filter(|ahead| newest >= ahead.newest).map(|ahead| Ahead { newest, ..ahead });
         let reached = ahead.map_or(i64::MIN, |ahead| ahead.unix_ms + millis(now - ahead.since) / 2);
         if clock >= reached.max(newest) {
             *ahead = None;
@@ -50,7 +54,7 @@ impl Steady {
         }
         if newest > reached {
             let told = ahead.and_then(|ahead| ahead.told);
-            *ahead = Some(Ahead { unix_ms: newest, since: now, told });
+            *ahead = Some(Ahead { unix_ms: newest, since: now, newest, told });
         }
         let time = reached.max(newest);
         if let Some(ahead) = &mut *ahead
@@ -77,19 +81,26 @@ mod tests {
         const START: i64 = 1_000_000;
         let (clock, hand) = Clock::manual(START);
         let steady = Steady::new(clock);
-        assert_eq!(steady.unix_ms(0), START);
+        assert_eq!(steady.unix_ms(|| 0), START);
         let pass = async |time: Duration| {
             hand.advance(time);
             tokio::time::advance(time).await;
         };
         // Somebody wrote with a clock that was a minute ahead.
         let newest = START + 60_000;
-        assert_eq!(steady.unix_ms(newest), newest);
+        assert_eq!(steady.unix_ms(|| newest), newest);
         for second in 1..=10 {
             pass(Duration::from_secs(1)).await;
-            assert_eq!(steady.unix_ms(newest), newest + 500 * second);
+            assert_eq!(steady.unix_ms(|| newest), newest + 500 * second);
         }
         pass(Duration::from_secs(120)).await;
-        assert_eq!(steady.unix_ms(newest), START + 130_000);
+        assert_eq!(steady.unix_ms(|| newest), START + 130_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_goes_back_with_a_reset() {
+        let steady = Steady::new(Clock::simulated(1_000));
+        assert_eq!(steady.unix_ms(|| 4_000), 4_000);
+        assert_eq!(steady.unix_ms(|| 900), 1_000);
     }
 }

@@ -89,6 +89,12 @@ impl Signer {
         Self { region, ..self }
     }
 
+    /// The same with another clock. It still shares its key with this signer.
+    #[must_use]
+    pub fn with_clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
+    }
+
     /// The same for somebody who can prove who it is.
     #[must_use]
     pub fn with_proof(self, proof: &Proof) -> Self {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use berth_process::clock::bounded::Bounded;
 use berth_process::clock::steady::Steady;
 use berth_process::shutdown::{OnError, Shutdown};
 use tokio::sync::{Mutex, watch};
@@ -10,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::basis::{Lead, Optimism};
 use super::super::commits::Commits;
+use super::super::comparison::Findings;
 use super::super::directory::{self, Directory};
 use super::super::disk::Disk;
 use super::super::forward::Forwarder;
@@ -42,11 +44,17 @@ pub(super) async fn start_with<L: Log>(
     let Setup { address, config, clock, entropy, peer_key, origin, shutdown, .. } = setup;
     let Place { id, peers, generation, joining, disk } = place;
     let stopping = CancellationToken::new();
+    let bounded = Bounded::new(clock);
+    let clock = bounded.clock();
+    // Raft outlasts a jump of the host's clock. Comparisons are signed by that clock, to find out whether it is right.
+    let (witnesses, peers) = (peers.with_clock(clock.host()), peers.with_clock(clock.clone()));
     let (publisher, feed) = feed::channel();
     let commits = Commits::default();
     let log = Overlapped::new(id, log, commits.clone());
     let network = Network::new(id, peers.clone(), entropy.clone(), commits.clone());
     let state_machine = StateMachine::new(id, snapshots, newest, publisher);
+    let digests = state_machine.digests();
+    spawn_until(&stopping, &shutdown, "digests", digests.clone().run());
     let openraft_config =
         config.to_openraft(&entropy).validate().map_err(|error| StartError::Raft(error.to_string()))?;
     let raft = OpenRaft::new(id, Arc::new(openraft_config), network, log, state_machine).await;
@@ -106,6 +114,8 @@ pub(super) async fn start_with<L: Log>(
         config,
         steady: Steady::new(clock.clone()),
         clock,
+        bounded,
+        findings: Findings::new(digests),
         entropy,
         peer_key,
         raft,
@@ -127,6 +137,10 @@ pub(super) async fn start_with<L: Log>(
         stopping: stopping.clone(),
         ending: shutdown.token().clone(),
     }));
+    consensus.resume_expiry_time();
+    spawn_until(&stopping, &shutdown, "clock", consensus.clone().watch_clock(witnesses.clone()));
+    spawn_until(&stopping, &shutdown, "expiry-time", consensus.clone().store_expiry_time());
+    spawn_until(&stopping, &shutdown, "comparisons", consensus.clone().compare(witnesses));
     spawn_until(&stopping, &shutdown, "membership-changes", consensus.clone().finish_changes());
     spawn_until(&stopping, &shutdown, "level", consensus.clone().raise_level());
     let (touch, token) = (consensus.clone().keep_in_touch(), stopping);

@@ -55,6 +55,10 @@ pub(super) async fn read(
     let asked = if places.is_empty() { vec![request.container.clone()] } else { others };
     let (id, instance) = (task.id, task.instance);
     drop(view);
+    if !places.is_empty() {
+        // The stream reads after the headers have left. This call puts the archive's warning, if any, into them.
+        drop(shared.parts.archive.measure(&[]).await);
+    }
     let part = archived::Part { follow: request.follow, tail: request.tail, since, now: shared.now() };
     let mut streams: Vec<Stream<LogChunk>> = Vec::new();
     for place in places {

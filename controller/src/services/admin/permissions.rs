@@ -16,7 +16,7 @@ const EXECUTE_COMMAND: &str = "ecs:ExecuteCommand";
 /// An operation that does what an AWS operation does also needs that operation's action.
 pub(super) fn declare(operations: &mut Operations) {
     operations.any_caller(&["DescribeAccessMode", "WhoAmI"]);
-    operations.administrator(&["UpdateAccessMode"]);
+    operations.administrator(&["UpdateAccessMode", "ResetClusterTime"]);
     operations.any_resource(&["ListControllers", "RemoveController", "ListReconcilers", "SaveBackup"]);
     operations.any_resource(&["ListAccessKeys"]);
     operations.administrator(&["CreateAccessKey", "UpdateAccessKey", "DeleteAccessKey"]);

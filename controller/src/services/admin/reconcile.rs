@@ -17,6 +17,6 @@ pub(super) fn start_reaper(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
     Box::new(row("reaper", REAPER_RESYNC, once, context, plan_reaper).start(shutdown))
 }
 
-fn plan_reaper(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
-    ecs::plan::reaper::plan(view, now, &context.policy)
+fn plan_reaper(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
+    context.expire(|now| ecs::plan::reaper::plan(view, now, &context.policy))
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use berth_model::core::error::{ApiError, Exception};
-use berth_model::core::pattern::is_like;
 use berth_proto::ec2::v1 as pb;
 
+mod filter;
 pub(super) mod vpc;
 
 /// The filters and the page of a request, and optionally its ids.
@@ -27,7 +27,7 @@ pub(super) use page;
 
 /// Source: EC2 API, `Filter.Values`.
 const VALUES: usize = 200;
-/// Of one value. Matching a pattern takes its length times that of the text.
+/// Of one value.
 const VALUE_BYTES: usize = 1_024;
 const PAGE: i32 = 1_000;
 
@@ -85,10 +85,8 @@ pub(super) fn select<T: Listed>(
         check::<T>(filter)?;
     }
     let wanted: BTreeSet<&str> = asked.ids.iter().map(String::as_str).collect();
-    all.retain(|one| {
-        (wanted.is_empty() || wanted.contains(one.id()))
-            && asked.filters.iter().all(|filter| holds(one, filter))
-    });
+    all.retain(|one| wanted.is_empty() || wanted.contains(one.id()));
+    filter::retain(&mut all, asked.filters)?;
     all.sort_by(|one, other| one.place().cmp(&other.place()));
     if let Some(last) = asked.next_token.filter(|token| !token.is_empty()) {
         all.retain(|one| &*one.place() > last);
@@ -142,22 +140,6 @@ fn check<T: Listed>(filter: &pb::Filter) -> Result<(), ApiError> {
 
 fn is_of_tags(filter: &str) -> bool {
     filter == "tag-key" || filter.starts_with("tag:")
-}
-
-fn holds(one: &impl Listed, filter: &pb::Filter) -> bool {
-    if let Some(numbers) = one.numbers(filter.name()) {
-        let is_wanted =
-            |number: &i64| filter.values.iter().any(|pattern| is_like(&number.to_string(), pattern));
-        return numbers.iter().any(is_wanted);
-    }
-    let values = match filter.name() {
-        "tag-key" => one.tags().iter().map(pb::Tag::key).collect(),
-        name => match name.strip_prefix("tag:") {
-            Some(key) => one.tags().iter().filter(|tag| tag.key() == key).map(pb::Tag::value).collect(),
-            None => one.values(name).unwrap_or_default(),
-        },
-    };
-    values.iter().any(|value| filter.values.iter().any(|pattern| is_like(value, pattern)))
 }
 
 fn named_groups(permissions: &[pb::IpPermission]) -> Vec<&str> {

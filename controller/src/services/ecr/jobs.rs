@@ -11,13 +11,14 @@ use super::content::Content;
 use crate::api::handlers::Handlers;
 use crate::compute;
 use crate::job::{self, At, Job, Outcome, Settings, Worker};
+use crate::proposer::Proposer;
 
 /// The time between two garbage collections, unless the grace period is shorter.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The job that applies the lifecycle policy of each repository, and removes the layers that no image uses.
-pub(super) struct Collector(Content);
+pub(super) struct Collector(Content, Proposer);
 
 /// Records this controller's registry host in every region with repositories, so that hosts recognise its
 /// `repositoryUri`. Runs on every controller.
@@ -42,7 +43,7 @@ impl Worker for Collector {
     type Key = At<String>;
 
     fn new(job: &Job) -> Self {
-        Self(Content::of(&job.handlers))
+        Self(Content::of(&job.handlers), job.proposer.clone())
     }
 
     fn settings(&self) -> Settings {
@@ -55,8 +56,8 @@ impl Worker for Collector {
         job::in_regions(view, |state| state.ecr().repositories.keys().cloned().collect())
     }
 
-    async fn round(&self, At { region, key: name }: Self::Key, now: Timestamp) -> Outcome {
-        let parts = &self.0.0.parts;
+    async fn round(&self, At { region, key: name }: Self::Key, _: Timestamp) -> Outcome {
+        let (parts, now) = (&self.0.0.parts, self.1.expiry_time());
         let (state, grace) = (parts.consensus.view().in_region(region.as_ref()), parts.blobs.grace());
         let (commands, state) = compute::run(move || {
             let repository = state.ecr().repositories.get(&name);

@@ -64,7 +64,7 @@ pub(super) async fn issue(
     let shared = handlers.shared();
     let principal =
         request.extensions().get::<Principal>().ok_or_else(|| Error::from(Unauthenticated::NoPrincipal))?;
-    let mut until = shared.now().plus(PASSWORD_LIFETIME);
+    let mut until = shared.host_now().plus(PASSWORD_LIFETIME);
     let claims = principal.claims_until(until);
     let answer = handlers.read(request, |request, view| {
         request.registry_ids.iter().try_for_each(|id| check_registry(id, view))?;

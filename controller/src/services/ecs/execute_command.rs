@@ -68,7 +68,7 @@ impl Shared {
 
     pub(crate) fn token_end(&self) -> i64 {
         let life = i64::try_from(SESSION_TOKEN_LIFE.as_millis()).unwrap_or(i64::MAX);
-        self.now().unix_ms().saturating_add(life)
+        self.host_now().unix_ms().saturating_add(life)
     }
 
     pub(crate) fn session(&self, granted: &Granted, Door(door): &Door) -> pb::Session {

@@ -17,7 +17,11 @@ pub(super) fn start_expiry(context: &Context, shutdown: &Shutdown) -> Box<dyn Gr
     Box::new(row("object-expiry", EXPIRY_RESYNC, once, context, plan_expiry).start(shutdown))
 }
 
-fn plan_expiry(context: &Context, view: &State, _: &Everything, now: Timestamp) -> Plan {
+fn plan_expiry(context: &Context, view: &State, _: &Everything, _: Timestamp) -> Plan {
     // Buckets belong to the installation, so one region's round plans for all.
-    if view.region().is_some() { Plan::default() } else { s3::plan::plan(&(context.view)(), now) }
+    if view.region().is_some() {
+        Plan::default()
+    } else {
+        context.expire(|now| s3::plan::plan(&(context.view)(), now))
+    }
 }

@@ -1,6 +1,7 @@
 //! What the command line asks for.
 
 use berth_model::core::id::InstanceId;
+use berth_model::core::time::Timestamp;
 use berth_model::ecs::task::{Observed, TaskStatus};
 use berth_proto::admin::v1 as pb;
 use berth_proto::admin::v1::conduit_request::Message;
@@ -19,7 +20,7 @@ use tonic::{Status, async_trait};
 use super::cases;
 use super::controller::{exception, refusal};
 use super::fixture::{id_of, small_definition};
-use crate::api::dependencies::RemoveError;
+use crate::api::dependencies::{ProposeError, RemoveError};
 use crate::api::{ConduitSource, LogSource, Membership, ProxySource, Reconcilers, UsageSource};
 use crate::error::Unavailable;
 use crate::line::Line;
@@ -56,6 +57,10 @@ impl Membership for Controllers {
             ..pb::Controller::default()
         };
         Ok(vec![controller("0a", true), controller("0b", false)])
+    }
+
+    async fn reset_time(&self) -> Result<(Timestamp, Timestamp), ProposeError> {
+        Ok((Timestamp::from_unix_ms(9_000), Timestamp::from_unix_ms(2_000)))
     }
 
     async fn remove(&self, controller_id: u64) -> Result<(), RemoveError> {
@@ -220,6 +225,11 @@ cases!(
             let answer = client.remove_controller(remove(unknown)).await;
             assert_eq!(exception(answer), "InvalidParameterException", "{unknown}");
         }
+    }),
+    (ResetClusterTime, Answered, a_reset_returns_both_times, async |controller| {
+        let reset = controller.admin().reset_cluster_time(pb::ResetClusterTimeRequest {}).await.unwrap();
+        let reset = reset.into_inner();
+        assert_eq!((reset.previous_time.unwrap().seconds, reset.time.unwrap().seconds), (9, 2));
     }),
     (ListReconcilers, Answered, reconcilers_say_what_they_did, async |controller| {
         let answer = controller.admin().list_reconcilers(pb::ListReconcilersRequest {}).await.unwrap();

@@ -40,8 +40,9 @@ const PACKAGES: [(&str, &str); 4] = [
 ];
 
 /// Operations that take nothing and so have nothing to refuse.
-const NEVER_REFUSED: [&str; 5] = [
+const NEVER_REFUSED: [&str; 6] = [
     "admin.ListControllers",
+    "admin.ResetClusterTime",
     "admin.ListReconcilers",
     "admin.ListAccessKeys",
     "admin.SaveBackup",

@@ -54,7 +54,7 @@ pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus
         if disk.is_empty() && bucket.is_none() {
             continue;
         }
-        let now_ms = store.clock.unix_ms();
+        let now_ms = consensus.expiry_clock().unix_ms();
         let Ok(view) = consensus.linearize().await else { continue };
         if view.cluster_id().is_empty() {
             continue;

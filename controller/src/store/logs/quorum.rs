@@ -29,6 +29,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read that has a majority waits for the others, who may have what only a minority has.
 const STRAGGLERS: Duration = Duration::from_millis(200);
 
+/// How long it waits for them if the majority may lack something.
+const COMPLETION: Duration = Duration::from_secs(5);
+
+const INCOMPLETE: &str = "Older events may be missing: a new controller has not copied them yet, and another \
+                          controller is not responding.";
+
 /// The archive of all controllers. Cheap to clone.
 #[derive(Clone)]
 pub struct Quorum {
@@ -100,12 +106,13 @@ impl Quorum {
         .boxed()
     }
 
-    /// The answers of a majority that has everything between them, and of whoever else is quick.
+    /// The responses of a majority and of whoever else is quick, and whether they have everything between them. If not, the
+    /// client is warned.
     async fn ask<A: Marked + Send + 'static>(
         &self,
         here: impl Fn(Disk) -> BoxFuture<'static, Result<A, Unavailable>>,
         there: impl Fn(PeerClient) -> BoxFuture<'static, Result<A, Unavailable>>,
-    ) -> Result<Vec<A>, Unavailable> {
+    ) -> Result<(Vec<A>, bool), Unavailable> {
         let (_, voters) = self.voting();
         let majority = voters.len() / 2 + 1;
         let mut asked = FuturesUnordered::new();
@@ -126,6 +133,8 @@ impl Quorum {
         loop {
             if is_enough(&answers) {
                 deadline = deadline.min(Instant::now() + STRAGGLERS);
+            } else if answers.len() >= majority {
+                deadline = deadline.min(Instant::now() + COMPLETION);
             }
             match tokio::time::timeout_at(deadline, asked.next()).await {
                 Ok(Some(Ok(answer))) => answers.push(answer),
@@ -133,11 +142,18 @@ impl Quorum {
                 Ok(None) | Err(_) => break,
             }
         }
-        if is_enough(&answers) && !answers.is_empty() {
-            return Ok(answers);
+        if answers.len() < majority {
+            let (count, all) = (answers.len(), voters.len());
+            let cause = failure.map_or_else(|| "the others timed out".to_owned(), |failure| failure.0);
+            return Err(Unavailable(format!(
+                "only {count} of {all} controllers could read their archive: {cause}"
+            )));
         }
-        let few = || Unavailable("too few controllers with a complete log archive responded".into());
-        Err(failure.unwrap_or_else(few))
+        let is_complete = is_enough(&answers);
+        if !is_complete {
+            crate::warning::add(INCOMPLETE);
+        }
+        Ok((answers, is_complete))
     }
 }
 
@@ -185,7 +201,9 @@ impl LogArchive for Quorum {
             let (kind, request) = (self.kind, request.clone());
             async move { kind.read(peer, request).await.map_err(refused) }.boxed()
         };
-        Ok(merge::events(&request, self.ask(here, there).await?))
+        let (answers, is_whole) = self.ask(here, there).await?;
+        let mark = Some(pb::LogArchiveMark { is_whole, ..Default::default() });
+        Ok(pb::ReadLogEventsResponse { mark, ..merge::events(&request, answers) })
     }
 
     async fn measure(&self, group_ids: &[u64]) -> Result<Vec<u64>, Unavailable> {
@@ -199,7 +217,7 @@ impl LogArchive for Quorum {
             async move { peer.measure_log_groups(request).await.map(Response::into_inner).map_err(refused) }
                 .boxed()
         };
-        merge::sizes(self.ask(here, there).await?)
+        merge::sizes(self.ask(here, there).await?.0)
             .ok_or_else(|| Unavailable("log group sizes are not available yet".into()))
     }
 
@@ -222,7 +240,7 @@ impl LogArchive for Quorum {
                 async move { peer.list_log_streams(request).await.map(Response::into_inner).map_err(refused) }
                     .boxed()
             };
-            let answers = self.ask(here, there).await?;
+            let (answers, _) = self.ask(here, there).await?;
             // What comes after the end of the shortest list is asked for again.
             let ends = answers.iter().filter(|answer| answer.is_partial);
             let end = ends.filter_map(|answer| answer.streams.last().map(|last| last.name.clone())).min();

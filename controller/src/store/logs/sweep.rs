@@ -40,7 +40,7 @@ pub async fn sweep(disk: Disk, consensus: Consensus) {
         ticks.tick().await;
         // Only a state that has every group whose events may be here can say that there is no such group.
         let Ok(view) = consensus.linearize().await else { continue };
-        let now = Timestamp::from_unix_ms(consensus.clock().unix_ms());
+        let now = Timestamp::from_unix_ms(consensus.expiry_clock().unix_ms());
         let groups = view.every_region().flat_map(|region| region.log_groups());
         let groups: Vec<_> = groups.map(|group| (group.id, group.expired_before(now))).collect();
         disk.expire(groups).await;

@@ -25,6 +25,7 @@ pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
     let block = || minute(Timestamp::from_unix_ms(clock.unix_ms())) / MINUTES;
     let oldest = block().saturating_sub(u32::try_from(KEPT.as_secs() / 60).unwrap_or(u32::MAX) / MINUTES);
     let mut next = store.lacks_from().unwrap_or(oldest).max(oldest);
+    store.0.head.lock().is_copying = true;
     loop {
         let others: Vec<_> =
             consensus.members().into_iter().filter(|member| member.id != consensus.id()).collect();
@@ -37,7 +38,10 @@ pub async fn fill(store: MetricStore, consensus: Consensus, clock: Clock) {
         }
         match (is_answered, next < block()) {
             (true, true) => next += 1,
-            (true, false) => sleep(PERIOD).await,
+            (true, false) => {
+                store.0.head.lock().is_copying = false;
+                sleep(PERIOD).await;
+            }
             (false, _) => sleep(RETRY).await,
         }
     }

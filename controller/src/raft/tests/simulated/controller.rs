@@ -146,7 +146,11 @@ impl Shared {
             Err(ProposeError::NoLeader | ProposeError::Overloaded | ProposeError::TooNew) => {
                 self.ledger.was_not_proposed(name)
             }
-            Err(error @ (ProposeError::Rejected(_) | ProposeError::TooLarge { .. })) => {
+            Err(
+                error @ (ProposeError::Rejected(_)
+                | ProposeError::DiskFull(_)
+                | ProposeError::TooLarge { .. }),
+            ) => {
                 panic!("{name} cannot be refused: {error}")
             }
         }

@@ -1,0 +1,129 @@
+//! Compares this controller with the others, and reports what differs. It repairs nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_process::clock::bounded::STEP_MS;
+use berth_proto::admin::v1::Controller;
+use berth_proto::peer::v1::{GreetRequest, GreetResponse};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
+
+use super::digests::Digests;
+use super::membership::Member;
+use super::peers::{Peers, request_for};
+use super::{Consensus, ControllerId};
+
+/// What another controller said of itself.
+#[derive(Clone, Debug)]
+pub(super) struct Witness {
+    pub(super) is_voter: bool,
+    /// How far its host's clock is ahead of this host's at least.
+    pub(super) skew_ms: i64,
+    pub(super) response: GreetResponse,
+}
+
+/// What this controller has found out about itself and the others.
+pub(super) struct Findings {
+    pub(super) digests: Digests,
+    /// [`Witness::skew_ms`] of those that responded last time.
+    skews_ms: Mutex<BTreeMap<ControllerId, i64>>,
+    full_disk_reported: Mutex<Option<Instant>>,
+}
+
+const PERIOD: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+const REPORT_PERIOD: Duration = Duration::from_secs(60);
+
+// === impl Consensus ===
+
+impl Consensus {
+    /// The controllers, with the results of the last comparison.
+    pub(crate) fn controllers(&self) -> Vec<Controller> {
+        let (offset_ms, skews_ms) = (self.clock_offset_ms(), self.findings().skews_ms.lock().clone());
+        let differences = self.findings().digests.differences();
+        let describe = |member: Member| {
+            let skew_ms = if member.id == self.id() { Some(0) } else { skews_ms.get(&member.id).copied() };
+            Controller {
+                state_differs: differences.get(&member.id).copied(),
+                clock_offset_ms: skew_ms.map(|skew| skew.saturating_add(offset_ms)),
+                ..member.into()
+            }
+        };
+        self.members().into_iter().map(describe).collect()
+    }
+
+    /// How far the host's clock is ahead of cluster time.
+    pub(super) fn clock_offset_ms(&self) -> i64 {
+        self.bounded().host().unix_ms().saturating_sub(self.now().unix_ms())
+    }
+
+    /// Compares until it is dropped.
+    pub(super) async fn compare(self, witnesses: Peers) {
+        loop {
+            sleep(PERIOD).await;
+            let (heard, findings) = (self.ask_witnesses(&witnesses).await, self.findings());
+            findings.note_clocks(&heard);
+            heard.iter().for_each(|one| findings.digests.compare(&one.response));
+            findings
+                .digests
+                .forget_all_but(&self.members().iter().map(|member| member.id).collect::<Vec<_>>());
+        }
+    }
+
+    /// What the other controllers say. One whose clocks are both too far off rejects the token, and is left out.
+    pub(super) async fn ask_witnesses(&self, witnesses: &Peers) -> Vec<Witness> {
+        let host = self.bounded().host();
+        let others = self.members().into_iter().filter(|member| member.id != self.id());
+        let calls = others.map(async |member| {
+            let mut client = witnesses.client(&self.peers().place(member.id, &member.address));
+            // Without an id, the greeting does not announce an address.
+            let (request, before) = (request_for(member.id, GreetRequest::default()), host.unix_ms());
+            let response = timeout(CALL_TIMEOUT, client.greet(request)).await.ok()?.ok()?.into_inner();
+            // An older version does not say its time. It has accepted the token, so it roughly agrees.
+            let (after, theirs) = (host.unix_ms().max(before), response.host_clock_ms.unwrap_or(before));
+            let skew_ms = theirs.saturating_sub(theirs.clamp(before, after));
+            Some(Witness { is_voter: member.voter, skew_ms, response })
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}
+
+// === impl Findings ===
+
+impl Findings {
+    pub(super) fn new(digests: Digests) -> Self {
+        Self { digests, skews_ms: Mutex::default(), full_disk_reported: Mutex::default() }
+    }
+
+    /// The largest difference between this host's clock and another controller's.
+    pub(super) fn largest_skew_ms(&self) -> i64 {
+        self.skews_ms.lock().values().map(|skew| skew.saturating_abs()).max().unwrap_or(0)
+    }
+
+    /// True once in each period.
+    pub(super) fn is_time_to_report_full_disk(&self) -> bool {
+        let mut reported = self.full_disk_reported.lock();
+        let is_due = reported.is_none_or(|at| at.elapsed() >= REPORT_PERIOD);
+        if is_due {
+            *reported = Some(Instant::now());
+        }
+        is_due
+    }
+
+    fn note_clocks(&self, heard: &[Witness]) {
+        let known = heard.iter().filter(|one| one.response.host_clock_ms.is_some());
+        let now: BTreeMap<ControllerId, i64> =
+            known.map(|one| (one.response.controller_id.into(), one.skew_ms)).collect();
+        let before = std::mem::replace(&mut *self.skews_ms.lock(), now.clone());
+        let is_large = |skew_ms: &i64| skew_ms.saturating_abs() > STEP_MS;
+        for (id, skew_ms) in now {
+            if is_large(&skew_ms) && !before.get(&id).is_some_and(is_large) {
+                let ahead_seconds = skew_ms / 1_000;
+                warn!(controller_id = %id, ahead_seconds, "another controller's clock differs from this host's");
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds out whether replicas have diverged, by comparing digests of their states.
+//!
+//! A checkpoint is the state after an entry that moves the newest time into another period. That depends only on the log, so
+//! all controllers choose the same revisions without agreeing on them. Nothing is repaired: nobody knows which state is right.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use berth_model::core::time::Timestamp;
+use berth_model::level;
+use berth_model::state::View;
+use berth_proto::peer::v1::{GreetResponse, StateDigest};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tracing::error;
+
+use super::ControllerId;
+use crate::compute;
+
+/// Between two checkpoints. A digest reads the whole state.
+const PERIOD_MS: i64 = 600_000;
+
+/// Digests that are retained, for a controller that is behind.
+const RETAINED: usize = 4;
+
+/// The digests of one controller, and how they compare. Clones are the same.
+#[derive(Clone, Default)]
+pub(super) struct Digests(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// The newest checkpoint, until its digest is computed. A replay skips the older ones.
+    waiting: Mutex<Option<View>>,
+    arrived: Notify,
+    own: Mutex<VecDeque<StateDigest>>,
+    differs: Mutex<BTreeMap<ControllerId, bool>>,
+}
+
+/// Whether an entry that has moved the newest time like this ends in a checkpoint.
+pub(super) fn is_checkpoint(before: Timestamp, after: Timestamp) -> bool {
+    before.unix_ms() / PERIOD_MS != after.unix_ms() / PERIOD_MS
+}
+
+/// Another version may store the same state differently.
+pub(super) fn version() -> String {
+    format!("{}/{}", env!("CARGO_PKG_VERSION"), level::KNOWN)
+}
+
+// === impl Digests ===
+
+impl Digests {
+    /// Hands a checkpoint over, without waiting.
+    pub(super) fn offer(&self, checkpoint: View) {
+        *self.0.waiting.lock() = Some(checkpoint);
+        self.0.arrived.notify_one();
+    }
+
+    /// Computes digests until it is dropped.
+    pub(super) async fn run(self) {
+        loop {
+            self.0.arrived.notified().await;
+            let Some(view) = self.0.waiting.lock().take() else { continue };
+            let digest =
+                move || StateDigest { revision: view.revision(), digest: format!("{:032x}", view.digest()) };
+            self.retain(compute::run(digest).await);
+        }
+    }
+
+    /// The most recent ones, oldest first.
+    pub(super) fn own(&self) -> Vec<StateDigest> {
+        self.0.own.lock().iter().cloned().collect()
+    }
+
+    /// Whether the state of each controller differed at the last comparison with it.
+    pub(super) fn differences(&self) -> BTreeMap<ControllerId, bool> {
+        self.0.differs.lock().clone()
+    }
+
+    /// Compares with what another controller said, at the newest revision that both have.
+    pub(super) fn compare(&self, other: &GreetResponse) {
+        let (id, own) = (ControllerId::from(other.controller_id), self.own());
+        let common = own.iter().rev().filter(|_| other.version == version()).find_map(|own| {
+            Some((own, other.digests.iter().find(|theirs| theirs.revision == own.revision)?))
+        });
+        let mut differs = self.0.differs.lock();
+        let Some((own, theirs)) = common else {
+            differs.remove(&id);
+            return;
+        };
+        let before = differs.insert(id, own != theirs);
+        if own != theirs && before != Some(true) {
+            error!(
+                controller_id = %id, revision = own.revision, own = own.digest, theirs = theirs.digest,
+                "another controller's state differs from this one's"
+            );
+        }
+    }
+
+    /// Forgets the controllers that were removed.
+    pub(super) fn forget_all_but(&self, members: &[ControllerId]) {
+        self.0.differs.lock().retain(|id, _| members.contains(id));
+    }
+
+    fn retain(&self, digest: StateDigest) {
+        let mut own = self.0.own.lock();
+        if own.len() == RETAINED {
+            own.pop_front();
+        }
+        own.push_back(digest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_digests_of_one_version_at_one_revision_are_compared() {
+        let digest = |(revision, digest): (u64, &str)| StateDigest { revision, digest: digest.to_owned() };
+        let digests = Digests::default();
+        [(10, "a"), (20, "b")].into_iter().for_each(|one| digests.retain(digest(one)));
+        let differs = |version: &str, theirs: &[(u64, &str)]| {
+            let (version, theirs) = (version.to_owned(), theirs.iter().copied().map(digest).collect());
+            digests.compare(&GreetResponse {
+                controller_id: 2,
+                version,
+                digests: theirs,
+                ..Default::default()
+            });
+            digests.differences().get(&ControllerId::from(2)).copied()
+        };
+        assert_eq!(differs(&version(), &[(10, "a"), (30, "x")]), Some(false));
+        assert_eq!(differs(&version(), &[(10, "a"), (20, "x")]), Some(true));
+        assert_eq!(differs(&version(), &[(15, "x")]), None);
+        assert_eq!(differs("0.0.0/1", &[(20, "x")]), None);
+    }
+}

@@ -1,0 +1,161 @@
+//! Decides when a jump of the host's clock becomes cluster time, and remembers expiry time across restarts.
+//!
+//! A jump is followed at once if it brings this controller in line with a majority whose clocks have not jumped: its clock was
+//! corrected, or it was suspended. If a majority has jumped together, which includes a single controller, nobody can tell
+//! whether the jump is right, and it is followed once it has lasted. Any other jump is never followed.
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use berth_process::clock::Clock;
+use berth_process::clock::bounded::{Expiry, STEP_MS};
+use berth_process::token;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+
+use super::Consensus;
+use super::comparison::Witness;
+use super::peers::Peers;
+
+/// How long a jump has to last if no steady clock confirms it. A time daemon corrects most mistakes sooner.
+const UNCONFIRMED_DELAY: Duration = Duration::from_secs(300);
+
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// The file in the data directory, and how often it is written: well within what counts as a long jump.
+const EXPIRY_FILE: &str = "expiry-time.json";
+const EXPIRY_PERIOD: Duration = Duration::from_secs(600);
+
+// === impl Consensus ===
+
+impl Consensus {
+    /// The clock by which things are deleted for their age.
+    pub(crate) fn expiry_clock(&self) -> Clock {
+        self.bounded().expiry_clock()
+    }
+
+    /// Accepts the host's clock as it is.
+    pub(crate) fn follow_host_clock(&self) {
+        self.bounded().follow();
+    }
+
+    /// Verifies the token of a controller. While the host's clock has jumped, either time may be the right one.
+    pub(super) fn verify_peer(&self, token: &str, secret: &str) -> Result<(), token::Error> {
+        let verify = |clock: &Clock| token::verify(token, secret, clock.unix_ms()).map(drop);
+        verify(self.clock()).or_else(|_| verify(self.bounded().host()))
+    }
+
+    /// Watches for jumps until it is dropped. The tokens of `witnesses` are signed by the host's clock.
+    pub(super) async fn watch_clock(self, witnesses: Peers) {
+        let mut known: Option<(i64, Instant)> = None;
+        loop {
+            sleep(CHECK_PERIOD).await;
+            let Some(jump_ms) = self.bounded().jump_ms() else {
+                if known.take().is_some() {
+                    info!("this host's clock is in use again");
+                }
+                continue;
+            };
+            let jump_seconds = jump_ms / 1_000;
+            known =
+                known.filter(|(known_ms, _)| known_ms.saturating_sub(jump_ms).saturating_abs() <= STEP_MS);
+            let (_, since) = *known.get_or_insert_with(|| {
+                warn!(jump_seconds, "this host's clock has jumped; ignoring the jump until it is confirmed");
+                (jump_ms, Instant::now())
+            });
+            let voters = self.members().iter().filter(|member| member.voter).count();
+            let heard = self.ask_witnesses(&witnesses).await;
+            let is_unchanged = |now_ms: i64| now_ms.saturating_sub(jump_ms).saturating_abs() <= STEP_MS;
+            if is_confirmed(jump_ms, since.elapsed(), voters, &heard)
+                && self.bounded().jump_ms().is_some_and(is_unchanged)
+            {
+                self.follow_host_clock();
+                known = None;
+                info!(jump_seconds, "following the jump of this host's clock");
+            }
+        }
+    }
+
+    /// Continues from the stored expiry time, or without one from the newest time in the state.
+    pub(super) fn resume_expiry_time(&self) {
+        let newest = Expiry { unix_ms: self.view().newest().unix_ms(), hold_ms: 0 };
+        let stored = self.data_dir().and_then(|directory| fs::read(directory.join(EXPIRY_FILE)).ok());
+        let stored = stored.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or(newest);
+        if stored.unix_ms > 0 {
+            self.bounded().resume(stored);
+        }
+        let hold_seconds = self.bounded().expiry().hold_ms / 1_000;
+        if hold_seconds > 0 {
+            info!(hold_seconds, "the clock is far ahead of the last run; postponing deletions for age");
+        }
+    }
+
+    /// Stores expiry time until it is dropped.
+    pub(super) async fn store_expiry_time(self) {
+        while let Some(directory) = self.data_dir().map(Path::to_owned) {
+            let expiry = self.bounded().expiry();
+            let written = tokio::task::spawn_blocking(move || write(&directory, expiry)).await;
+            // An older time only postpones deletions.
+            if let Ok(Err(error)) = written {
+                debug!(%error, "cannot store expiry time");
+            }
+            sleep(EXPIRY_PERIOD).await;
+        }
+    }
+}
+
+/// Whether a jump that has lasted so long is to be followed, by what the other controllers say.
+fn is_confirmed(jump_ms: i64, lasted: Duration, voters: usize, heard: &[Witness]) -> bool {
+    // Clocks differ a little anyway, so a witness agrees if it is nearer to the new time than to the old.
+    let agrees = |one: &&Witness| one.is_voter && one.skew_ms.unsigned_abs() < jump_ms.unsigned_abs() / 2;
+    let agreeing = heard.iter().filter(agrees);
+    let steady = agreeing.clone().filter(|one| !one.response.has_clock_jumped).count();
+    let is_majority = |others: usize| others + 1 > voters / 2;
+    // A controller that has not joined yet writes nothing, and needs the right time to join.
+    voters == 0
+        || (steady > 0 && is_majority(steady))
+        || (lasted >= UNCONFIRMED_DELAY && is_majority(agreeing.count()))
+}
+
+fn write(directory: &Path, expiry: Expiry) -> io::Result<()> {
+    let path = directory.join(EXPIRY_FILE);
+    let draft = path.with_extension("tmp");
+    fs::write(&draft, serde_json::to_vec(&expiry)?)?;
+    fs::File::open(&draft)?.sync_all()?;
+    fs::rename(draft, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::peer::v1::GreetResponse;
+
+    use super::*;
+
+    #[test]
+    fn a_jump_needs_a_steady_majority_or_a_majority_and_time() {
+        const JUMP: i64 = 50_000;
+        let witness = |skew_ms, has_clock_jumped| Witness {
+            is_voter: true,
+            skew_ms,
+            response: GreetResponse { has_clock_jumped, ..GreetResponse::default() },
+        };
+        let (agrees, jumped, disagrees) = (witness(900, false), witness(0, true), witness(-JUMP, false));
+        let learner = Witness { is_voter: false, ..agrees.clone() };
+        // The voters, the witnesses, and whether it is followed at once and after the delay.
+        let rows = [
+            (0, vec![], (true, true)),
+            (1, vec![], (false, true)),
+            (3, vec![], (false, false)),
+            (3, vec![disagrees.clone(), disagrees.clone(), learner], (false, false)),
+            (3, vec![agrees.clone(), disagrees], (true, true)),
+            (3, vec![jumped.clone(), jumped.clone()], (false, true)),
+            (5, vec![agrees.clone()], (false, false)),
+            (5, vec![agrees, jumped], (false, true)),
+        ];
+        for (row, (voters, heard, expected)) in rows.into_iter().enumerate() {
+            let after = |lasted| is_confirmed(JUMP, lasted, voters, &heard);
+            assert_eq!((after(Duration::ZERO), after(UNCONFIRMED_DELAY)), expected, "row {row}");
+        }
+    }
+}

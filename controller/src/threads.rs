@@ -1,0 +1,152 @@
+//! Keeps handlers and the leader's work off the threads that run Raft.
+//!
+//! The runtime that starts the controller runs Raft, the gRPC connections, and the calls of controllers, agents and proxies:
+//! everything whose delay would cause an election or lose a host. Every other call, the AWS endpoint and the leader's work run
+//! on a second runtime. The kernel shares the cores between the two, so no request can hold up a heartbeat.
+
+use std::convert::Infallible;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use berth_process::shutdown::{OnError, Shutdown};
+use http_body_util::{BodyExt as _, StreamBody};
+use tokio::runtime::{EnterGuard, Handle};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use tonic::service::Routes;
+
+/// Where handlers run. By default that is the calling runtime, as a simulation needs it.
+#[derive(Clone, Debug, Default)]
+pub struct Threads(Option<Handle>);
+
+/// The services whose calls stay with Raft. Sessions are paced by [`crate::turns`].
+const WITH_RAFT: [&str; 3] =
+    ["/berth.peer.v1.Peers/", "/berth.agent.v1.Agents/", "/berth.traffic.v1.Proxies/"];
+
+/// Frames of a response that wait for the connection: a message and the trailers, so that a unary call never waits.
+const FRAMES: usize = 2;
+
+// === impl Threads ===
+
+impl Threads {
+    /// Handlers run on this runtime.
+    pub fn separate(handlers: Handle) -> Self {
+        Self(Some(handlers))
+    }
+
+    /// While the guard lives, new tasks and sockets belong to the handlers' runtime.
+    pub(crate) fn enter(&self) -> Option<EnterGuard<'_>> {
+        self.0.as_ref().map(Handle::enter)
+    }
+
+    /// Makes the calls of `routes` run on the handlers' runtime, as tasks of `scope`.
+    pub(crate) fn route(&self, routes: Routes, scope: &Shutdown) -> Routes {
+        if self.0.is_none() {
+            return routes;
+        }
+        let layer = from_fn_with_state((self.clone(), scope.clone()), hand_over);
+        Routes::from(routes.into_axum_router().layer(layer))
+    }
+
+    /// Completes once the handlers' runtime has run a task.
+    pub(crate) async fn shows_progress(self) {
+        if let Some(handlers) = self.0 {
+            drop(handlers.spawn(async {}).await);
+        }
+    }
+}
+
+async fn hand_over(
+    State((threads, scope)): State<(Threads, Shutdown)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if WITH_RAFT.iter().any(|service| request.uri().path().starts_with(service)) {
+        return next.run(request).await;
+    }
+    let (head, response) = oneshot::channel();
+    {
+        let _entered = threads.enter();
+        scope.spawn("call", OnError::Log, async move {
+            respond(next.run(request), head).await;
+            Ok::<(), Infallible>(())
+        });
+    }
+    response.await.unwrap_or_else(|_panicked| Status::internal("the request failed unexpectedly").into_http())
+}
+
+/// Runs a call until it ends or its client leaves. That includes the body, which is where a stream does its work.
+async fn respond(call: impl Future<Output = Response>, mut head: oneshot::Sender<Response>) {
+    let response = tokio::select! {
+        biased;
+        // Not cancel-safe, and need not be: a call is always dropped when its client leaves.
+        response = call => response,
+        // Cancel-safe: the channel stays closed.
+        () = head.closed() => return,
+    };
+    if response.body().is_end_stream() {
+        return drop(head.send(response));
+    }
+    let (parts, mut body) = response.into_parts();
+    let (frames, waiting) = mpsc::channel(FRAMES);
+    drop(head.send(Response::from_parts(parts, Body::new(StreamBody::new(ReceiverStream::new(waiting))))));
+    let forward = async {
+        while let Ok(room) = frames.reserve().await
+            && let Some(frame) = body.frame().await
+        {
+            room.send(frame);
+        }
+    };
+    tokio::select! {
+        biased;
+        // Not cancel-safe, and need not be: nobody reads the rest.
+        () = forward => {}
+        // Cancel-safe: the channel stays closed.
+        () = frames.closed() => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use axum::Router;
+    use axum::routing::get;
+    use tokio::sync::Notify;
+    use tower::ServiceExt as _;
+
+    use super::*;
+
+    /// The test's own runtime has one thread, which a handler that ran there would block for ever.
+    #[tokio::test]
+    async fn a_peer_is_served_while_a_handler_blocks_every_thread() {
+        let handlers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let (began, release) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let (begin, released) = (Arc::clone(&began), Arc::clone(&release));
+        let slow = move || async move {
+            assert_eq!(Handle::current().runtime_flavor(), tokio::runtime::RuntimeFlavor::MultiThread);
+            begin.notify_one();
+            futures::executor::block_on(released.notified());
+            "done"
+        };
+        let vote = "/berth.peer.v1.Peers/Vote";
+        let routes =
+            Routes::from(Router::new().route("/slow", get(slow)).route(vote, get(async || "granted")));
+        let router =
+            Threads::separate(handlers.handle().clone()).route(routes, &Shutdown::new()).into_axum_router();
+        let call = async |path| {
+            let response = router.clone().oneshot(Request::get(path).body(Body::empty()).unwrap()).await;
+            response.unwrap().into_body().collect().await.unwrap().to_bytes()
+        };
+        let meanwhile = async {
+            began.notified().await;
+            assert_eq!(call(vote).await, "granted");
+            release.notify_one();
+        };
+        tokio::join!(async { assert_eq!(call("/slow").await, "done") }, meanwhile);
+        handlers.shutdown_background();
+    }
+}

@@ -1,0 +1,36 @@
+//! Tells a client that a successful response may be incomplete. AWS's response types have no field for that, so it is a header.
+
+use std::cell::Cell;
+
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+use http::HeaderValue;
+use tonic::service::Routes;
+
+const HEADER: &str = "berth-warning";
+
+tokio::task_local! {
+    static WARNING: Cell<Option<&'static str>>;
+}
+
+/// Adds a warning, in ASCII, to the response that the current task is working on. Without one it does nothing.
+pub(crate) fn add(text: &'static str) {
+    let _ = WARNING.try_with(|warning| warning.set(Some(text)));
+}
+
+/// Adds the layer that puts warnings into the responses of `routes`.
+pub(crate) fn report(routes: Routes) -> Routes {
+    Routes::from(routes.into_axum_router().layer(from_fn(collect)))
+}
+
+async fn collect(request: Request, next: Next) -> Response {
+    let respond = async {
+        let mut response = next.run(request).await;
+        if let Some(text) = WARNING.with(Cell::get) {
+            response.headers_mut().insert(HEADER, HeaderValue::from_static(text));
+        }
+        response
+    };
+    WARNING.scope(Cell::new(None), respond).await
+}

@@ -1,0 +1,220 @@
+//! A wall clock that is checked against the monotonic clock.
+//!
+//! It follows the host's clock while the two agree. After a jump it continues on the monotonic clock, until the host's clock
+//! comes back or the owner decides to [follow](Bounded::follow) it.
+//!
+//! Even a jump that was followed may be wrong, and a deletion cannot be undone. So ages are measured by a second reading,
+//! the *expiry time*, which ignores a long jump forward for some more hours.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Clock, Source, millis};
+
+/// A step of up to this size is followed at once. Time daemons make such steps in normal operation.
+pub const STEP_MS: i64 = 5_000;
+
+/// Expiry time ignores a jump forward of more than this. Less makes little difference to retention periods of days.
+const LONG_JUMP_MS: i64 = 3_600_000;
+
+/// For how long it does. An operator has this much time to notice, and what has expired piles up meanwhile.
+pub const EXPIRY_HOLD: Duration = Duration::from_secs(6 * 3_600);
+
+/// The checked clock of one process. Cheap to clone; clones are the same.
+#[derive(Clone, Debug)]
+pub struct Bounded(Arc<Shared>);
+
+/// Expiry time at one moment. A process stores it, because it has no monotonic clock across a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Expiry {
+    /// The time.
+    pub unix_ms: i64,
+    /// For how much longer it ignores a jump; 0 if it does not.
+    pub hold_ms: u64,
+}
+
+/// Which of the two times a [`Clock`] reads.
+#[derive(Clone, Copy)]
+pub(super) enum Reading {
+    Now,
+    Expiry,
+}
+
+#[derive(Debug)]
+struct Shared {
+    host: Clock,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The last reading of the host's clock that was accepted.
+    accepted: Anchor,
+    /// The time before a long jump, and until when expiry time continues from it.
+    hold: Option<(Anchor, Instant)>,
+}
+
+/// A time of day that continues on the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+struct Anchor {
+    unix_ms: i64,
+    at: Instant,
+}
+
+// === impl Bounded ===
+
+impl Bounded {
+    /// Starts at the time of `host`.
+    pub fn new(host: Clock) -> Self {
+        let state = Mutex::new(State { accepted: Anchor::now(host.unix_ms()), hold: None });
+        Self(Arc::new(Shared { host, state }))
+    }
+
+    /// The host's clock, unchecked.
+    pub fn host(&self) -> &Clock {
+        &self.0.host
+    }
+
+    /// The time without the jumps that were not followed.
+    pub fn clock(&self) -> Clock {
+        Clock(Source::Bounded(self.clone(), Reading::Now))
+    }
+
+    /// The time by which things are deleted for their age. It is never ahead of [`Self::clock`].
+    pub fn expiry_clock(&self) -> Clock {
+        Clock(Source::Bounded(self.clone(), Reading::Expiry))
+    }
+
+    /// How far the host's clock has jumped ahead, or back if it is negative.
+    pub fn jump_ms(&self) -> Option<i64> {
+        let (time, host) = self.read(&mut self.0.state.lock());
+        (host != time).then(|| host.saturating_sub(time))
+    }
+
+    /// Accepts the host's clock as it is now.
+    pub fn follow(&self) {
+        let mut state = self.0.state.lock();
+        let (before, host) = self.read(&mut state);
+        state.accepted = Anchor::now(host);
+        if host.saturating_sub(before) > LONG_JUMP_MS {
+            state.hold = Some((Anchor::now(state.expiry(before).unix_ms), Instant::now() + EXPIRY_HOLD));
+        }
+    }
+
+    /// Expiry time now.
+    pub fn expiry(&self) -> Expiry {
+        let mut state = self.0.state.lock();
+        let (time, _host) = self.read(&mut state);
+        state.expiry(time)
+    }
+
+    /// Continues from the expiry time of an earlier run. A long downtime looks exactly like a jump, and is treated as one.
+    /// It does not prolong a hold: a host that is switched off every night would never delete anything.
+    pub fn resume(&self, stored: Expiry) {
+        let mut state = self.0.state.lock();
+        let is_long = self.read(&mut state).0.saturating_sub(stored.unix_ms) > LONG_JUMP_MS;
+        let rest = Duration::from_millis(stored.hold_ms).min(EXPIRY_HOLD);
+        let until = Instant::now() + if rest.is_zero() { EXPIRY_HOLD } else { rest };
+        state.hold = is_long.then(|| (Anchor::now(stored.unix_ms), until));
+    }
+
+    pub(super) fn unix_ms(&self, reading: Reading) -> i64 {
+        match reading {
+            Reading::Now => self.read(&mut self.0.state.lock()).0,
+            Reading::Expiry => self.expiry().unix_ms,
+        }
+    }
+
+    /// The checked time, and the host's.
+    fn read(&self, state: &mut State) -> (i64, i64) {
+        let host = Anchor::now(self.0.host.unix_ms());
+        let expected = state.accepted.continued(host.at);
+        if host.unix_ms.abs_diff(expected) > STEP_MS.unsigned_abs() {
+            return (expected, host.unix_ms);
+        }
+        state.accepted = host;
+        (host.unix_ms, host.unix_ms)
+    }
+}
+
+impl State {
+    fn expiry(&self, time: i64) -> Expiry {
+        let now = Instant::now();
+        let held = self.hold.filter(|(_, until)| now < *until).map(|(from, until)| Expiry {
+            unix_ms: from.continued(now),
+            hold_ms: millis(until - now).unsigned_abs(),
+        });
+        // Once the clock is corrected there is nothing to hold.
+        let held = held.filter(|held| time.saturating_sub(held.unix_ms) > LONG_JUMP_MS);
+        held.unwrap_or(Expiry { unix_ms: time, hold_ms: 0 })
+    }
+}
+
+impl Anchor {
+    fn now(unix_ms: i64) -> Self {
+        Self { unix_ms, at: Instant::now() }
+    }
+
+    fn continued(self, until: Instant) -> i64 {
+        self.unix_ms.saturating_add(millis(until.saturating_duration_since(self.at)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const START: i64 = 1_000_000_000_000;
+    const MONTH: i64 = 30 * 86_400_000;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_is_ignored_and_a_small_step_is_followed() {
+        for jump in [MONTH, -MONTH, STEP_MS + 1] {
+            let (host, hand) = Clock::steppable(START);
+            let bounded = Bounded::new(host);
+            hand.step(jump);
+            advance(Duration::from_secs(7)).await;
+            assert_eq!((bounded.clock().unix_ms(), bounded.jump_ms()), (START + 7_000, Some(jump)));
+            assert_eq!(bounded.clock().host().unix_ms(), START + 7_000 + jump);
+            hand.step(300 - jump);
+            assert_eq!((bounded.clock().unix_ms(), bounded.jump_ms()), (START + 7_300, None));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn expiry_time_follows_a_long_jump_only_after_the_hold() {
+        let (host, hand) = Clock::steppable(START);
+        let bounded = Bounded::new(host);
+        hand.step(MONTH);
+        bounded.follow();
+        advance(EXPIRY_HOLD / 2).await;
+        let half = millis(EXPIRY_HOLD / 2);
+        assert_eq!(bounded.clock().unix_ms(), START + MONTH + half);
+        assert_eq!(bounded.expiry_clock().unix_ms(), START + half);
+        advance(EXPIRY_HOLD / 2).await;
+        assert_eq!(bounded.expiry_clock().unix_ms(), bounded.clock().unix_ms());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn restarts_with_a_wrong_clock_neither_end_nor_prolong_the_hold() {
+        let restart = |unix_ms, stored| {
+            let bounded = Bounded::new(Clock::simulated(unix_ms));
+            bounded.resume(stored);
+            bounded
+        };
+        let stored = Expiry { unix_ms: START, hold_ms: 0 };
+        assert_eq!(restart(START + 60_000, stored).expiry(), Expiry { unix_ms: START + 60_000, hold_ms: 0 });
+        let first = restart(START + MONTH, stored);
+        advance(EXPIRY_HOLD / 2).await;
+        let second = restart(START + 2 * MONTH, first.expiry());
+        assert_eq!(second.expiry_clock().unix_ms(), START + millis(EXPIRY_HOLD / 2));
+        advance(EXPIRY_HOLD / 2).await;
+        assert_eq!(second.expiry_clock().unix_ms(), second.clock().unix_ms());
+    }
+}
