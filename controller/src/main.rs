@@ -53,11 +53,16 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
     let _guard = telemetry::init(&telemetry).context("cannot set up telemetry")?;
     let identity = ClusterIdentity::load(&config.identity)?;
     let listen = net::bind(config.listen).with_context(|| format!("cannot listen on {}", config.listen))?;
+    let ops_listen =
+        net::bind(config.ops_listen).with_context(|| format!("cannot listen on {}", config.ops_listen))?;
     let certificate = identity.authority.issue(&config.certificate_names())?;
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
+    let signalled = shutdown.clone();
     let environment = Environment {
         listen,
+        ops_listen: Some(ops_listen),
+        bind: net::bind,
         connector: Connector::tcp(Some(identity.trusted_ca_pem())),
         certificate: Some(certificate),
         web: None,
@@ -66,6 +71,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
         entropy: Entropy::system(),
         shutdown: shutdown.clone(),
         threads,
+        signal: Box::pin(async move { signalled.wait_for_signal().await }),
     };
     Box::pin(run(config, &identity, environment)).await?;
     Ok(if shutdown.failed() { ExitCode::FAILURE } else { ExitCode::SUCCESS })

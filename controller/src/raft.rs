@@ -64,7 +64,6 @@ pub mod leadership;
 mod level;
 mod log_store;
 pub mod membership;
-#[cfg(test)]
 mod memory;
 mod metrics;
 mod network;
@@ -93,7 +92,6 @@ pub use consensus::{Consensus, Origin, Storage};
 pub use disk::DiskError;
 pub use identity::ControllerId;
 pub use leadership::{Leader, Leadership};
-#[cfg(test)]
 pub use memory::MemoryDisk;
 pub use salvage::{Salvage, SalvageError};
 pub use snapshot_store::{FormatError, SnapshotError};

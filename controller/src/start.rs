@@ -1,6 +1,7 @@
 //! Putting a controller together, running it, and taking it down.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use berth_process::ops::{Metrics, Readiness};
 use berth_process::shutdown::{OnError, Shutdown};
 use berth_process::tls;
 use berth_process::watchdog::Watchdog;
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 
 use crate::api::auth::NotASealingKey;
@@ -52,6 +54,10 @@ const DRAIN: Duration = Duration::from_secs(4);
 pub struct Environment<L> {
     /// Where calls come in.
     pub listen: L,
+    /// Where metrics and health checks are served; none in a simulated network.
+    pub ops_listen: Option<net::TcpListen>,
+    /// Opens the listener of the AWS endpoint, once there is an API to serve.
+    pub bind: fn(SocketAddr) -> io::Result<L>,
     /// How other controllers are reached.
     pub connector: Connector,
     /// The certificate to serve with; none in a simulated network.
@@ -68,6 +74,8 @@ pub struct Environment<L> {
     pub shutdown: Shutdown,
     /// Where handlers and the leader's work run.
     pub threads: Threads,
+    /// Completes when `shutdown` is triggered. In a process, it also triggers it on a signal.
+    pub signal: BoxFuture<'static, ()>,
 }
 
 /// Why a controller does not run.
@@ -141,16 +149,28 @@ pub async fn run<L: Listen>(
     identity: &ClusterIdentity,
     environment: Environment<L>,
 ) -> Result<(), Error> {
-    let Environment { listen, connector, certificate, storage, web, clock, entropy, shutdown, threads } =
-        environment;
+    let Environment {
+        listen,
+        ops_listen,
+        bind,
+        connector,
+        certificate,
+        storage,
+        web,
+        clock,
+        entropy,
+        shutdown,
+        threads,
+        mut signal,
+    } = environment;
     let address = local_address(&listen, "--listen")?;
     let advertise = if config.advertise.is_empty() { address.clone() } else { config.advertise.clone() };
-    let ops_listen =
-        net::bind(config.ops_listen).map_err(|source| listen_error(config.ops_listen, source))?;
-    let ops_address = local_address(&ops_listen, "--ops-listen")?;
+    let ops_address = ops_listen.as_ref().map(|it| local_address(it, "--ops-listen")).transpose()?;
     // From the first moment: a controller that does not take part says why.
     let (readiness, served_metrics) = (Readiness::new(), Metrics::default());
-    serve_ops(ops_listen, served_metrics.clone(), readiness.clone(), &shutdown);
+    if let Some(listen) = ops_listen {
+        serve_ops(listen, served_metrics.clone(), readiness.clone(), &shutdown);
+    }
     let (watchdog, directory) = (Watchdog::start(&shutdown), storage.directory().map(Path::to_owned));
     let archive = wiring::open_archive(&storage, config, &entropy, &shutdown)?;
     let metrics = MetricStore::open(storage.directory());
@@ -184,7 +204,7 @@ pub async fn run<L: Listen>(
     let clock = consensus.clock().clone();
     let aws_listen = {
         let _entered = threads.enter();
-        net::bind(config.aws_listen).map_err(|source| listen_error(config.aws_listen, source))?
+        bind(config.aws_listen).map_err(|source| listen_error(config.aws_listen, source))?
     };
     let aws_address = local_address(&aws_listen, "--aws-listen")?;
     let parts = Assembled::new(
@@ -207,7 +227,6 @@ pub async fn run<L: Listen>(
     });
     follow_readiness(&consensus, readiness, &shutdown);
     let addresses = serde_json::json!({ "grpc": address, "ops": ops_address, "aws": aws_address });
-    let mut signal = std::pin::pin!(shutdown.wait_for_signal());
     let entering = async {
         write_ready_file(config.ready_file.as_deref(), &addresses)?;
         bootstrap::enter(config, identity, &consensus, (&clock, &entropy)).await

@@ -238,8 +238,7 @@ impl PeerSessions for PeerDoor {
         request: peer::CopyMetricsRequest,
     ) -> Result<peer::CopyMetricsResponse, Status> {
         let metrics = self.metrics.clone();
-        let page = tokio::task::spawn_blocking(move || metrics.page(&request)).await;
-        page.map_err(|error| Status::internal(error.to_string()))
+        Ok(crate::compute::run(move || metrics.page(&request)).await)
     }
 
     fn hear_samples(&self, news: News) {

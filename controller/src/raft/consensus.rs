@@ -26,7 +26,6 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-#[cfg(test)]
 use super::MemoryDisk;
 use super::basis::{Condition, Lead, Optimism};
 use super::comparison::Findings;
@@ -37,7 +36,6 @@ use super::leadership::Leadership;
 use super::peers::Peers;
 use super::read_index::{Index, ReadIndex, RoundError};
 use super::salvage::Salvage;
-#[cfg(test)]
 use super::snapshot_store::SnapshotStore;
 use super::standing;
 use super::start_error::StartError;
@@ -94,7 +92,6 @@ pub enum Storage {
     /// In files below this directory.
     Directory(PathBuf),
     /// In memory, for simulated controllers.
-    #[cfg(test)]
     Memory(MemoryDisk),
 }
 
@@ -159,7 +156,6 @@ impl Storage {
     pub(crate) fn directory(&self) -> Option<&Path> {
         match self {
             Self::Directory(directory) => Some(directory),
-            #[cfg(test)]
             Self::Memory(_) => None,
         }
     }
@@ -197,7 +193,6 @@ impl Consensus {
                 spawn_until(&started.0.stopping, &shutdown, "standing", noting);
                 Ok(started)
             }
-            #[cfg(test)]
             Storage::Memory(disk) => {
                 let id = disk.id(|| ControllerId::draw(&setup.entropy));
                 let snapshots = SnapshotStore::memory(Arc::clone(&disk.snapshot))?;

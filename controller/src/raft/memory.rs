@@ -44,28 +44,31 @@ struct Log {
 
 impl MemoryDisk {
     /// A disk whose syncs take time.
-    pub(super) fn slow(latency: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+    pub fn slow(latency: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { latency: Some(Arc::new(latency)), ..Self::default() }
     }
 
     /// The same disk, on which a leader does not wait for its syncs.
+    #[cfg(test)]
     pub(super) fn lying(self) -> Self {
         Self { lies: true, ..self }
     }
 
     /// The newest entry that is durable.
+    #[cfg(test)]
     pub(super) fn synced(&self) -> Option<u64> {
         self.log.lock().synced.0
     }
 
     /// Whether a power failure would lose an entry now.
+    #[cfg(test)]
     pub(super) fn is_syncing(&self) -> bool {
         let log = self.log.lock();
         log.last() > log.synced.0
     }
 
     /// Drops what is not synced. Its controller must have been stopped.
-    pub(super) fn lose_power(&self) {
+    pub fn lose_power(&self) {
         let mut log = self.log.lock();
         let (last, committed) = log.synced;
         log.entries.retain(|index, _| Some(*index) <= last);

@@ -74,7 +74,6 @@ impl SnapshotStore {
     }
 
     /// Snapshots in memory, and the state of the one that is there.
-    #[cfg_attr(not(test), expect(dead_code, reason = "for simulated controllers"))]
     pub(super) fn memory(
         kept: Arc<Mutex<Option<InMemory>>>,
     ) -> Result<(Self, Option<(SnapshotMeta, Installation)>), SnapshotError> {

@@ -12,7 +12,7 @@ use berth_proto::cloudwatch::v1 as pb;
 use berth_proto::cloudwatch::v1::alarms_server::Alarms;
 use berth_proto::cloudwatch::v1::metrics_server::Metrics;
 use berth_proto::peer::v1 as peer;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use crate::api::error::{Error, IntoStatus as _};
 use crate::api::handlers::{Answer, Handlers, InCluster};
@@ -39,8 +39,7 @@ impl Handlers {
         let (request, view) =
             self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
         let source = self.shared().parts.metrics.of(&view.scope().region);
-        let looked = tokio::task::spawn_blocking(move || answer(&request, &view, &source, now)).await;
-        let answer = looked.map_err(|error| Status::internal(error.to_string()))?;
+        let answer = crate::compute::run(move || answer(&request, &view, &source, now)).await;
         Ok(Response::new(answer.map_err(|error| Error::from(error).into_status())?))
     }
 }

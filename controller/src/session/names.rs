@@ -79,12 +79,7 @@ impl Sessions {
             if !is_current(&followers, &view) {
                 // The first round computes every name, which takes too long for the threads that run consensus.
                 let domain = domain.clone();
-                followers = match tokio::task::spawn_blocking(move || follow(followers, &view, &domain)).await
-                {
-                    Ok(followers) => followers,
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    Err(_shutting_down) => return,
-                };
+                followers = crate::compute::run(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);
             }
             sleep(if has_published { self.broadcast_pause() } else { NETWORK_PAUSE }).await;

@@ -51,7 +51,7 @@ pub(super) fn serve_ops(listen: net::TcpListen, metrics: Metrics, readiness: Rea
 }
 
 pub(super) fn serve_aws(
-    listen: net::TcpListen,
+    listen: impl Listen,
     routes: Routes,
     certificate: Option<tls::ServerCertificate>,
     threads: &Threads,

@@ -14,7 +14,6 @@ use berth_model::state::{State, View};
 use berth_proto::traffic::v1 as pb;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::{Proxies, heartbeat};
@@ -143,11 +142,7 @@ impl Proxies {
             } else {
                 // Some rounds render a whole table, which takes too long for the threads that run Raft.
                 let proxies = self.clone();
-                regions = match spawn_blocking(move || proxies.update(regions, &view, key_sets)).await {
-                    Ok(regions) => regions,
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    Err(_shutting_down) => return,
-                };
+                regions = crate::compute::run(move || proxies.update(regions, &view, key_sets)).await;
             }
             sleep(PACE).await;
             tokio::select! {

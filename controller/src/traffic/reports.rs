@@ -85,17 +85,10 @@ impl Default for Heard {
 
 impl Heard {
     /// Makes a call that needs the reports, on a blocking thread. The planner can hold their lock for longer than an election timeout,
-    /// and callers that waited for it on Raft's threads would cost a new leader its term. Returns the default at shutdown.
-    pub async fn unblocked<T: Default + Send + 'static>(
-        &self,
-        call: impl FnOnce(&Self) -> T + Send + 'static,
-    ) -> T {
+    /// and callers that waited for it on Raft's threads would cost a new leader its term.
+    pub async fn unblocked<T: Send + 'static>(&self, call: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let heard = self.clone();
-        match tokio::task::spawn_blocking(move || call(&heard)).await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_shutting_down) => T::default(),
-        }
+        crate::compute::run(move || call(&heard)).await
     }
 
     /// Forgets everything: a new leader has heard of nobody yet.

@@ -44,7 +44,8 @@ pub(super) fn scope(name: &str, id: &str, view: &State) -> Scope {
 pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let result = tokio::task::spawn_blocking(work).await;
+    // A panic costs one request or one stack its result.
+    let result = crate::compute::run(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))).await;
     result.map_err(|_| ApiError::new(Exception::Server, "The template could not be evaluated."))
 }
 

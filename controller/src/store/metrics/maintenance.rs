@@ -66,8 +66,8 @@ pub async fn keep(store: MetricStore, clock: Clock) {
         ticks.tick().await;
         let now = minute(berth_model::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
-        let done = tokio::task::spawn_blocking(move || round.tidy(now)).await;
-        if let Err(error) = done.map_err(io::Error::other).flatten()
+        let done = crate::compute::run(move || round.tidy(now)).await;
+        if let Err(error) = done
             && told.is_none_or(|told| told.elapsed() >= TOLD_EVERY)
         {
             tracing::warn!(%error, "cannot write metrics to disk; recent data points are only in memory");
