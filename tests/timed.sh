@@ -9,8 +9,8 @@ case ${1##*/} in
 api-* | docker-* | e2e-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} ;;
 # Those of consensus wait for timeouts.
 berth_controller-*) export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))} ;;
-# The model knows no clock. Its tests run beside all others, whenever those leave a core idle.
-berth_model-* | footprint-* | sim-*) lane=idle; set -- chrt --idle 0 "$@" ;;
+# The model and the simulation use no real time. Their tests run beside all others, whenever those leave a core idle.
+berth_model-* | footprint-* | sim-* | simulation-*) lane=idle; set -- chrt --idle 0 "$@" ;;
 esac
 [ "${BERTH_LANE:-$lane}" = $lane ] || exit 0
 # How this was compiled is not how tests compile what they need.

@@ -1,0 +1,285 @@
+//! A simulated agent. It speaks the session protocol, and its containers start and stop at once.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use berth_process::token::Signer;
+use berth_process::token::proof::Proof;
+use berth_proto::agent::v1 as pb;
+use berth_proto::agent::v1::agent_message::Message as Up;
+use berth_proto::agent::v1::agents_client::AgentsClient;
+use berth_proto::agent::v1::controller_message::Message as Down;
+use berth_proto::agent::v1::manifest_reply::Verdict;
+use berth_proto::ecs::v1 as ecs;
+use futures::channel::mpsc::{self, UnboundedSender};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Status, Streaming};
+
+use crate::world::World;
+
+/// A container with this image exits with 0 as soon as it has started.
+pub(crate) const EXITING_IMAGE: &str = "exit";
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// See the module. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Agent {
+    world: World,
+    signer: Signer,
+    hello: pb::Hello,
+    host: Rc<RefCell<Host>>,
+}
+
+#[derive(Default)]
+struct Host {
+    generation: u64,
+    /// The group and the state of each task, by its id.
+    tasks: BTreeMap<String, (String, pb::TaskReport)>,
+    started: u16,
+    sequence: u64,
+    sessions: usize,
+    has_session: bool,
+    outbound: Option<UnboundedSender<pb::AgentMessage>>,
+    is_cut_off: bool,
+}
+
+// === impl Agent ===
+
+impl Agent {
+    /// An agent that is not connected yet.
+    pub(crate) fn new(world: &World, region: &str, number: u8) -> Self {
+        let proof = Proof::new(world.dice());
+        let resource = |name: &str| ecs::Resource {
+            name: Some(name.to_owned()),
+            r#type: Some("INTEGER".to_owned()),
+            integer_value: Some(8_192),
+            ..Default::default()
+        };
+        let hello = pb::Hello {
+            container_instance_id: proof.id(),
+            cluster: "default".to_owned(),
+            total_resources: vec![resource("CPU"), resource("MEMORY")],
+            host_name: format!("host-{number}"),
+            address: format!("192.0.2.{number}"),
+            takes_names: true,
+            takes_network_deltas: true,
+            resume: Some(pb::Resume::default()),
+            ..Default::default()
+        };
+        let signer = world.signer(&world.identity().agent_key).in_region(Some(region)).with_proof(&proof);
+        Self { world: world.clone(), signer, hello, host: Rc::default() }
+    }
+
+    /// The same as an agent of the first release, which takes neither names nor changes of the network.
+    pub(crate) fn of_first_release(mut self) -> Self {
+        self.hello =
+            pb::Hello { takes_names: false, takes_network_deltas: false, resume: None, ..self.hello };
+        self
+    }
+
+    pub(crate) fn instance_id(&self) -> &str {
+        &self.hello.container_instance_id
+    }
+
+    /// Keeps a session open, at first with this controller.
+    pub(crate) fn start(self, first: usize) -> Self {
+        let agent = self.clone();
+        tokio::task::spawn_local(async move {
+            for controller in (0..agent.world.controllers()).cycle().skip(first) {
+                if !agent.host.borrow().is_cut_off
+                    && let Ok(inbound) = Box::pin(agent.connect(controller)).await
+                {
+                    agent.follow(inbound).await;
+                }
+                agent.host.borrow_mut().outbound = None;
+                agent.host.borrow_mut().has_session = false;
+                sleep(Duration::from_millis(250)).await;
+            }
+        });
+        self
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        controller: usize,
+    ) -> Result<Streaming<pb::ControllerMessage>, Status> {
+        let (outbound, messages) = mpsc::unbounded();
+        self.host.borrow_mut().greet(outbound, self.hello.clone());
+        let mut client = AgentsClient::with_interceptor(self.world.channel(controller), self.signer.clone());
+        let response = timeout(SILENCE, client.session(messages)).await;
+        Ok(response.map_err(|_| Status::deadline_exceeded("no response"))??.into_inner())
+    }
+
+    async fn follow(&self, mut inbound: Streaming<pb::ControllerMessage>) {
+        let (mut heard, mut heartbeat) = (Instant::now(), Instant::now());
+        while heard.elapsed() < SILENCE && !self.host.borrow().is_cut_off {
+            match timeout_at(heartbeat, inbound.message()).await {
+                Ok(Ok(Some(message))) => {
+                    heard = Instant::now();
+                    self.host.borrow_mut().receive(message);
+                }
+                Ok(_) => return,
+                Err(_) => {
+                    heartbeat = Instant::now() + HEARTBEAT;
+                    self.host.borrow().send(Up::Heartbeat(pb::Heartbeat {}));
+                }
+            }
+        }
+    }
+
+    /// While a host is cut off from all controllers, its containers keep running.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        tracing::info!(host = self.hello.host_name, is_cut_off, "an agent's network changes");
+        self.host.borrow_mut().is_cut_off = is_cut_off;
+    }
+
+    /// Makes all containers exit.
+    pub(crate) fn exit_all(&self) {
+        let mut host = self.host.borrow_mut();
+        let exited = host.tasks.values_mut().filter_map(|(_, report)| exit(report)).collect();
+        host.report(exited);
+    }
+
+    /// How many tasks of a group, such as `service:web`, are running here.
+    pub(crate) fn running(&self, group: &str) -> usize {
+        self.host
+            .borrow()
+            .tasks
+            .values()
+            .filter(|(of, task)| of == group && task.last_status == "RUNNING")
+            .count()
+    }
+
+    pub(crate) fn has_session(&self) -> bool {
+        self.host.borrow().has_session
+    }
+
+    /// How many sessions it has had.
+    pub(crate) fn sessions(&self) -> usize {
+        self.host.borrow().sessions
+    }
+}
+
+// === impl Host ===
+
+impl Host {
+    fn greet(&mut self, outbound: UnboundedSender<pb::AgentMessage>, hello: pb::Hello) {
+        self.outbound = Some(outbound);
+        let tasks = self.tasks.values().map(|(_, report)| report.clone()).collect();
+        self.send(Up::Hello(pb::Hello { manifest_generation: self.generation, tasks, ..hello }));
+    }
+
+    fn send(&self, message: Up) {
+        if let Some(outbound) = &self.outbound {
+            // The next hello repeats what a broken session has lost.
+            drop(outbound.unbounded_send(pb::AgentMessage { message: Some(message) }));
+        }
+    }
+
+    fn report(&mut self, tasks: Vec<pb::TaskReport>) {
+        if !tasks.is_empty() {
+            self.sequence += 1;
+            self.send(Up::Reports(pb::Reports { sequence: self.sequence, tasks }));
+        }
+    }
+
+    fn receive(&mut self, message: pb::ControllerMessage) {
+        match message.message {
+            Some(Down::Welcome(_)) => (self.sessions, self.has_session) = (self.sessions + 1, true),
+            Some(Down::Manifest(manifest)) => {
+                let is_listed = |id: &String| manifest.tasks.iter().any(|task| task.task_id == *id);
+                let removed = self.tasks.keys().filter(|id| !is_listed(id)).cloned().collect();
+                self.apply(manifest.generation, &manifest.tasks, removed);
+            }
+            Some(Down::ManifestDelta(delta)) => {
+                assert_eq!(delta.from_generation, self.generation, "a manifest delta leaves a gap");
+                self.apply(delta.to_generation, &delta.tasks, delta.removed_task_ids);
+            }
+            Some(Down::StopConfirmation(confirmed)) => {
+                self.tasks.retain(|id, _| !confirmed.task_ids.contains(id));
+            }
+            _ => {}
+        }
+    }
+
+    fn apply(&mut self, generation: u64, tasks: &[pb::ManifestTask], mut removed: Vec<String>) {
+        assert!(generation >= self.generation, "manifest {generation} follows {}", self.generation);
+        self.generation = generation;
+        let reply =
+            pb::ManifestReply { generation, verdict: Verdict::Accepted.into(), reason: String::new() };
+        self.send(Up::ManifestReply(reply));
+        let reports = tasks.iter().filter_map(|task| self.converge(task)).collect();
+        self.report(reports);
+        // A task that still runs is only stopped once a controller has confirmed it.
+        self.tasks.retain(|id, (_, task)| task.last_status == "RUNNING" || !removed.contains(id));
+        removed.retain(|id| self.tasks.contains_key(id));
+        if !removed.is_empty() {
+            self.send(Up::StopCandidates(pb::StopCandidates {
+                generation,
+                task_ids: removed,
+                ..Default::default()
+            }));
+        }
+    }
+
+    /// Returns the task's state if it has changed.
+    fn converge(&mut self, task: &pb::ManifestTask) -> Option<pb::TaskReport> {
+        let is_new = !self.tasks.contains_key(&task.task_id);
+        self.started += u16::from(is_new);
+        let start = || (task.group.clone(), running(task, 32_768 + self.started));
+        let (_, report) = self.tasks.entry(task.task_id.clone()).or_insert_with(start);
+        let mut containers = task.task_definition.iter().flat_map(|it| &it.container_definitions);
+        if task.desired_status() == pb::DesiredTaskStatus::Stopped
+            || containers.any(|it| it.image() == EXITING_IMAGE)
+        {
+            return exit(report);
+        }
+        is_new.then(|| report.clone())
+    }
+}
+
+fn running(task: &pb::ManifestTask, host_port: u16) -> pb::TaskReport {
+    let binding = |port: &ecs::PortMapping| ecs::NetworkBinding {
+        bind_ip: Some("0.0.0.0".to_owned()),
+        container_port: port.container_port,
+        host_port: Some(host_port.into()),
+        protocol: port.protocol,
+        ..Default::default()
+    };
+    let container = |definition: &ecs::ContainerDefinition| pb::ContainerReport {
+        name: definition.name().to_owned(),
+        last_status: "RUNNING".to_owned(),
+        network_bindings: definition.port_mappings.iter().map(binding).collect(),
+        ..Default::default()
+    };
+    pb::TaskReport {
+        task_id: task.task_id.clone(),
+        version: 1,
+        last_status: "RUNNING".to_owned(),
+        containers: task
+            .task_definition
+            .iter()
+            .flat_map(|it| &it.container_definitions)
+            .map(container)
+            .collect(),
+        ..Default::default()
+    }
+}
+
+/// Returns the task's state unless it had stopped before.
+fn exit(task: &mut pb::TaskReport) -> Option<pb::TaskReport> {
+    if task.last_status == "STOPPED" {
+        return None;
+    }
+    task.version += 1;
+    task.last_status = "STOPPED".to_owned();
+    task.stop_code = Some(ecs::TaskStopCode::EssentialContainerExited.into());
+    for container in &mut task.containers {
+        (container.last_status, container.exit_code) = ("STOPPED".to_owned(), Some(0));
+    }
+    Some(task.clone())
+}

@@ -1,0 +1,171 @@
+//! A gRPC client for every operation, with requests and responses in protobuf's JSON form.
+
+use std::cell::Cell;
+use std::error::Error as _;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use berth_process::token::Signer;
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+
+use crate::world::World;
+
+/// After this time the client tries the next controller.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a call is repeated.
+const RETRIES: Duration = Duration::from_secs(60);
+
+static SCHEMA: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTOR_SET).unwrap());
+
+/// See the module. It stays with one controller until a call fails there.
+pub(crate) struct Api {
+    channels: Vec<Channel>,
+    current: Cell<usize>,
+    signer: Signer,
+}
+
+/// Decodes messages of one type.
+#[derive(Clone)]
+struct Dynamic(MessageDescriptor);
+
+/// The items of a repeated field, which is absent if it is empty.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(crate) fn unix_ms(timestamp: &Value) -> i64 {
+    let time: prost_types::Timestamp = timestamp.as_str().expect("a timestamp").parse().unwrap();
+    time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000
+}
+
+// === impl Api ===
+
+impl Api {
+    pub(crate) fn new(world: &World, signer: Signer) -> Self {
+        let channels = (0..world.controllers()).map(|number| world.channel(number)).collect();
+        Self { channels, current: Cell::new(0), signer }
+    }
+
+    pub(crate) fn in_region(self, region: &str) -> Self {
+        Self { signer: self.signer.in_region(Some(region)), ..self }
+    }
+
+    /// Sends the next call to this controller.
+    pub(crate) fn at(&self, controller: usize) -> &Self {
+        self.current.set(controller);
+        self
+    }
+
+    /// Calls an operation such as `ecs.CreateService` once.
+    pub(crate) async fn call(&self, operation: &str, request: Value) -> Result<Value, Status> {
+        let controller = self.current.get();
+        let result = timeout(TIMEOUT, Box::pin(self.send(controller, method(operation), request))).await;
+        let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+        if let Err(status) = &result {
+            tracing::info!(operation, controller, code = ?status.code(), error = status.message(), "a call failed");
+            if is_temporary(status) {
+                self.current.set((controller + 1) % self.channels.len());
+            }
+        }
+        result
+    }
+
+    /// Repeats a call while its error is temporary. Any other error fails the test.
+    pub(crate) async fn must(&self, operation: &str, request: Value) -> Value {
+        let began = Instant::now();
+        loop {
+            match self.call(operation, request.clone()).await {
+                Ok(response) => return response,
+                Err(status) if is_temporary(&status) && began.elapsed() < RETRIES => {
+                    sleep(Duration::from_millis(100)).await;
+                }
+                Err(status) => panic!("{operation} {request} failed: {status}"),
+            }
+        }
+    }
+
+    /// Calls once, and returns the response if there is one. Only an error that is not temporary fails the test.
+    pub(crate) async fn attempt(&self, operation: &str, request: Value) -> Option<Value> {
+        match self.call(operation, request.clone()).await {
+            Err(status) if !is_temporary(&status) => panic!("{operation} {request} failed: {status}"),
+            result => result.ok(),
+        }
+    }
+
+    async fn send(
+        &self,
+        controller: usize,
+        method: MethodDescriptor,
+        request: Value,
+    ) -> Result<Value, Status> {
+        let message = DynamicMessage::deserialize(method.input(), request);
+        let message = message.unwrap_or_else(|error| panic!("a request of {}: {error}", method.name()));
+        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+        let signed = InterceptedService::new(self.channels[controller].clone(), self.signer.clone());
+        let mut client = tonic::client::Grpc::new(signed);
+        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let response =
+            client.unary(Request::new(message), path.parse().unwrap(), Dynamic(method.output())).await?;
+        let options = SerializeOptions::new().use_proto_field_name(true).stringify_64_bit_integers(false);
+        Ok(response.get_ref().serialize_with_options(serde_json::value::Serializer, &options).unwrap())
+    }
+}
+
+// === impl Dynamic ===
+
+impl Codec for Dynamic {
+    type Encode = DynamicMessage;
+    type Decode = DynamicMessage;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        self.clone()
+    }
+
+    fn decoder(&mut self) -> Self {
+        self.clone()
+    }
+}
+
+impl Encoder for Dynamic {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn encode(&mut self, message: DynamicMessage, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message.encode(buffer).unwrap();
+        Ok(())
+    }
+}
+
+impl Decoder for Dynamic {
+    type Item = DynamicMessage;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
+        Ok(Some(DynamicMessage::decode(self.0.clone(), buffer).unwrap()))
+    }
+}
+
+fn method(operation: &str) -> MethodDescriptor {
+    let (package, name) = operation.split_once('.').unwrap();
+    let services =
+        SCHEMA.services().filter(|service| service.package_name().split('.').nth(1) == Some(package));
+    let mut methods = services.filter_map(|service| service.methods().find(|method| method.name() == name));
+    methods.next().unwrap_or_else(|| panic!("there is no operation {operation}"))
+}
+
+/// An error with a source comes from the connection. A controller with a wrong clock finds every token expired.
+fn is_temporary(status: &Status) -> bool {
+    let codes = [Code::Unavailable, Code::DeadlineExceeded, Code::Aborted, Code::Unauthenticated];
+    status.source().is_some() || codes.contains(&status.code())
+}

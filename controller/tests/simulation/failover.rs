@@ -1,0 +1,183 @@
+//! Changes of the leader and of the members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::agent::{Agent, EXITING_IMAGE};
+use crate::api::{Api, items, unix_ms};
+use crate::workload::resources;
+use crate::world::{ACCOUNT, HOME, scenario, until};
+
+#[test]
+fn the_default_election_timeout_tolerates_a_stall_and_replaces_a_dead_leader_quickly() {
+    scenario(3, async |world| {
+        let (api, leader) = (world.api(), world.leader().await);
+        world.others(leader).for_each(|other| world.delay(leader, other));
+        sleep(Duration::from_millis(300)).await;
+        world.repair_network();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(world.leader().await, leader);
+        world.crash(leader);
+        let began = Instant::now();
+        api.at((leader + 1) % 3).must("ecs.CreateCluster", json!({"cluster_name": "after"})).await;
+        // One election takes less than a second. This leaves room for a split vote.
+        assert!(began.elapsed() < Duration::from_secs(2), "the first write took {:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn a_controller_below_the_feature_level_cannot_join() {
+    scenario(1, async |world| {
+        let peer = Api::new(&world, world.signer(&world.identity().peer_key));
+        let request =
+            json!({"controller_id": 7, "address": "test:7400", "level": berth_model::level::KNOWN - 1});
+        let status = peer.call("peer.Join", request).await.unwrap_err();
+        assert!(status.message().contains("upgrade this controller"), "{status}");
+        let listed = world.api().must("admin.ListControllers", json!({})).await;
+        assert_eq!(items(&listed["controllers"]).len(), 1, "{listed}");
+    });
+}
+
+#[test]
+fn leaders_that_crash_during_a_scale_up_start_no_task_too_many() {
+    scenario(3, async |world| {
+        let api = world.api();
+        let agents = [1, 2].map(|number| Agent::new(&world, HOME, number).start(number.into()));
+        resources::definition(&api, "web", "web").await;
+        api.must(
+            "ecs.CreateService",
+            json!({"service_name": "web", "task_definition": "web", "desired_count": 0}),
+        )
+        .await;
+        // Each leader gets a little further with its plan.
+        for (count, ticks) in [(20, 0), (40, 2), (60, 5)] {
+            let leader = world.leader().await;
+            api.at(leader).must("ecs.UpdateService", json!({"service": "web", "desired_count": count})).await;
+            sleep(Duration::from_millis(ticks * 10)).await;
+            world.crash(leader);
+            until("the tasks run", async || {
+                let read = api.must("ecs.DescribeServices", json!({"services": ["web"]})).await;
+                ensure!(read["services"][0]["running_count"] == count, "{read}");
+                Ok(())
+            })
+            .await;
+            world.heal();
+            world.await_voters().await;
+        }
+        assert_eq!(agents.iter().map(|agent| agent.running("service:web")).sum::<usize>(), 60);
+        let stopped = api.must("ecs.ListTasks", json!({"desired_status": "DESIRED_STATUS_STOPPED"})).await;
+        assert!(items(&stopped["task_arns"]).is_empty(), "{stopped}");
+    });
+}
+
+#[test]
+fn a_controller_that_starts_alone_waits_for_a_quorum() {
+    scenario(3, async |world| {
+        (0..3).for_each(|controller| world.crash(controller));
+        // It is the one with `--bootstrap`. This is longer than a proposal may take, and an exit fails the run.
+        world.restart(0);
+        sleep(Duration::from_secs(30)).await;
+        world.heal();
+        world.api().at(0).must("ecs.CreateCluster", json!({"cluster_name": "after"})).await;
+    });
+}
+
+#[test]
+fn no_fire_time_is_lost_or_run_twice_when_the_leader_crashes() {
+    scenario(3, async |world| {
+        let api = world.api();
+        Agent::new(&world, HOME, 1).start(0);
+        resources::schedule(&api, "* * * * * ? *").await;
+        for _ in 0..2 {
+            sleep(Duration::from_millis(2_000 + world.dice().below(1_000))).await;
+            world.crash(world.leader().await);
+            sleep(Duration::from_secs(3)).await;
+            world.heal();
+        }
+        api.must("jobs.UpdateJob", json!({"name": "tick", "is_enabled": false})).await;
+        let job = until("all runs have ended", async || {
+            let job = api.must("jobs.DescribeJob", json!({"name": "tick"})).await;
+            ensure!(items(&job["runs"]).iter().all(|run| !run["ended_at"].is_null()), "{job}");
+            Ok(job)
+        })
+        .await;
+        let (mut tasks, mut next_ms) = (tasks_by_command(&api).await, None);
+        assert!(tasks.len() >= 8 && tasks.values().all(|arns| arns.len() == 1), "{tasks:?}");
+        for run in items(&job["runs"]).iter().rev() {
+            let scheduled_ms = unix_ms(&run["scheduled_at"]);
+            assert_eq!(next_ms.unwrap_or(scheduled_ms), scheduled_ms, "{job}");
+            next_ms = Some(scheduled_ms + run["fire_times"].as_i64().unwrap() * 1_000);
+            let started = tasks.remove(run["scheduled_at"].as_str().unwrap()).unwrap_or_default();
+            assert_eq!(started, items(&run["task_arns"]), "{run}");
+            // Disabling the schedule ends a run that has not started.
+            assert!(
+                run["status"] == "SUCCEEDED" || (started.is_empty() && run["reason"].is_string()),
+                "{run}"
+            );
+        }
+        assert_eq!(tasks, BTreeMap::new(), "tasks without a run");
+    });
+}
+
+#[test]
+fn each_event_starts_one_task_when_the_leader_crashes() {
+    scenario(3, async |world| {
+        let (api, leader) = (world.api(), world.leader().await);
+        Agent::new(&world, HOME, 1).start(leader);
+        let target = json!({
+            "id": "task",
+            "arn": format!("arn:aws:ecs:{HOME}:{ACCOUNT}:cluster/default"),
+            "role_arn": resources::role(&api, "events").await,
+            "ecs_parameters": {"task_definition_arn": resources::definition(&api, "job", EXITING_IMAGE).await},
+            "input_transformer": {
+                "input_paths_map": {"id": "$.id"},
+                "input_template": r#"{"containerOverrides": [{"name": "main", "command": [<id>]}]}"#,
+            },
+        });
+        api.must("events.PutRule", json!({"name": "start", "event_pattern": r#"{"source": ["shop"]}"#}))
+            .await;
+        api.must("events.PutTargets", json!({"rule": "start", "targets": [target]})).await;
+        let (entry, mut accepted) =
+            (json!({"source": "shop", "detail_type": "order", "detail": "{}"}), BTreeSet::new());
+        while accepted.len() < 24 {
+            if accepted.len() >= 15 {
+                world.crash(leader);
+            }
+            let response = api.attempt("events.PutEvents", json!({"entries": [entry, entry, entry]})).await;
+            let entries = response.iter().flat_map(|response| items(&response["entries"]));
+            accepted.extend(entries.filter_map(|entry| entry["event_id"].as_str().map(str::to_owned)));
+        }
+        until("no delivery is pending, and each event has a task", async || {
+            let rule = api.must("events.DescribeRule", json!({"name": "start"})).await;
+            let tasks = tasks_by_command(&api).await;
+            assert!(tasks.values().all(|arns| arns.len() == 1), "{tasks:?}");
+            ensure!(accepted.iter().all(|id| tasks.contains_key(id)), "{rule}");
+            ensure!(rule["deliveries"]["delivered"] == tasks.len(), "{rule}");
+            Ok(())
+        })
+        .await;
+    });
+}
+
+/// The ARNs of all tasks, by the command that they were started with.
+async fn tasks_by_command(api: &Api) -> BTreeMap<String, Vec<Value>> {
+    let mut arns = Vec::new();
+    for status in ["DESIRED_STATUS_RUNNING", "DESIRED_STATUS_STOPPED"] {
+        let listed = api.must("ecs.ListTasks", json!({"desired_status": status})).await;
+        let new: Vec<_> =
+            items(&listed["task_arns"]).iter().filter(|arn| !arns.contains(*arn)).cloned().collect();
+        arns.extend(new);
+    }
+    let mut tasks = BTreeMap::<_, Vec<_>>::new();
+    for chunk in arns.chunks(100) {
+        for task in items(&api.must("ecs.DescribeTasks", json!({"tasks": chunk})).await["tasks"]) {
+            let command = task["overrides"]["container_overrides"][0]["command"][0].as_str().unwrap();
+            tasks.entry(command.to_owned()).or_default().push(task["task_arn"].clone());
+        }
+    }
+    tasks
+}

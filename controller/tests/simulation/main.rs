@@ -1,0 +1,20 @@
+//! Whole controllers in a deterministic simulation, with simulated agents, proxies and outside servers.
+//!
+//! [`seeded`] injects random faults into a mixed workload. The other tests each play one scenario. All of them reach the
+//! controllers only through gRPC, and use the default timeouts, because simulated time costs little.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod agent;
+mod api;
+mod clocks;
+mod failover;
+mod isolation;
+mod outside;
+mod pass_role;
+mod proxy;
+mod seeded;
+mod services;
+mod sessions;
+mod trace;
+mod workload;
+mod world;
