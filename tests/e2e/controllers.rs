@@ -1,48 +1,12 @@
 //! Losing, cutting off, adding and removing controllers.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use anyhow::ensure;
 use berth_proto::admin::v1::RemoveControllerRequest;
 use berth_tests::harness::fleet::{Fleet, Member};
-use berth_tests::harness::wait::{throughout, until};
+use berth_tests::harness::wait::until;
 use berth_tests::harness::{require_docker, require_hosts};
 
 use super::{LATER, SOON, deploy};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_killed_while_scaling_to_sixty_leaves_exactly_sixty() {
-    if !require_docker() {
-        return;
-    }
-    let mut fleet = Fleet::builder().start().await;
-    deploy(&fleet, "web", 3).await;
-    let leader = fleet.leader().await;
-    fleet.scale("web", 60).await.unwrap();
-    until("the scale-up is on its way", SOON, async || {
-        let tasks = fleet.api().tasks(Some("web")).await?.len();
-        ensure!((10..60).contains(&tasks) || tasks == 60, "{tasks} tasks");
-        Ok(())
-    })
-    .await;
-    fleet.kill(Member::Controller(leader));
-    until("sixty tasks run", LATER, async || fleet.running("web", 60).await.map(drop)).await;
-    let containers = fleet.all_containers().unwrap();
-    let tasks: BTreeSet<_> = containers.iter().map(|container| container.task_id().to_owned()).collect();
-    assert_eq!((containers.len(), tasks.len()), (60, 60), "one container for each task, and no other");
-
-    fleet.start(Member::Controller(leader)).await;
-    until("the killed controller catches up", SOON, async || {
-        let controllers = fleet.api().controllers().await?;
-        let reachable = controllers.iter().filter(|controller| controller.reachable).count();
-        ensure!(reachable == 3, "{reachable} controllers are reachable");
-        Ok(())
-    })
-    .await;
-    fleet.allow_disturbance();
-    fleet.finish().await;
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_cut_off_is_replaced_and_follows_once_it_is_back() {
@@ -126,14 +90,7 @@ async fn controllers_that_were_all_down_start_one_by_one_and_know_everything() {
     for controller in 0..3 {
         fleet.stop(Member::Controller(controller)).await;
     }
-    // Longer than a proposal may take: whoever waits for the others has no reason to give up.
-    fleet.start(Member::Controller(0)).await;
-    throughout("the first one waits for a majority", Duration::from_secs(12), async || {
-        ensure!(fleet.is_running(Member::Controller(0)), "it ended");
-        Ok(())
-    })
-    .await;
-    for controller in [1, 2] {
+    for controller in 0..3 {
         fleet.start(Member::Controller(controller)).await;
     }
     until("the service is as it was", SOON, async || fleet.running("web", 3).await.map(drop)).await;

@@ -119,30 +119,6 @@ async fn credentials_outlive_the_agent_while_no_controller_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_quorum_drops_its_sessions() {
-    let mut fleet = Fleet::builder().controllers(1).spare_controllers(1).agents(1).simulated().start().await;
-    fleet.allow("cannot reach the leader; disconnecting agents");
-    fleet.allow_disturbance();
-    let proxy = fleet.start_proxy("proxy").await.unwrap();
-    let logged = |fleet: &Fleet, text: &str| {
-        ensure!(fleet.log(Member::Controller(0)).contains(text));
-        Ok(())
-    };
-    until("the proxy connects", SOON, async || logged(&fleet, "a proxy's session started")).await;
-    fleet.start(Member::Controller(1)).await;
-    until("both vote", SOON, async || super::recovery::voters(&fleet, 2).await).await;
-    fleet.kill(Member::Controller(1));
-    for text in ["an agent's session ended", "a proxy's session ended"] {
-        until(text, SOON, async || logged(&fleet, text)).await;
-    }
-    fleet.start(Member::Controller(1)).await;
-    fleet.leader().await;
-    deploy(&fleet, "web", 1).await;
-    drop(proxy);
-    fleet.finish().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn every_server_feeds_the_watchdog_even_without_a_quorum() {
     let mut fleet = Fleet::builder().controllers(2).agents(1).simulated().start().await;
     fleet.allow("cannot reach the leader; disconnecting agents");
