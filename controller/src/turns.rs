@@ -61,6 +61,13 @@ impl Turns {
         Self(sender)
     }
 
+    /// Turns that only come when the test sends them.
+    #[cfg(test)]
+    pub(crate) fn manual() -> (Self, mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+        let (sender, queue) = mpsc::unbounded_channel();
+        (Self(sender), queue)
+    }
+
     /// Joins the queue.
     pub(crate) fn request(&self) -> Turn {
         let (start, turn) = oneshot::channel();

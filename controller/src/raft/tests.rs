@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(crate) mod harness;
+mod level;
 mod membership;
 mod service;
 mod simulated;

@@ -1,5 +1,7 @@
 //! What an agent is greeted with by a controller that is behind, and what it is told of the network.
 
+mod pacing;
+
 use berth_model::command::Envelope;
 use berth_model::core::id::ClusterName;
 use berth_model::core::time::Timestamp;

@@ -239,3 +239,6 @@ impl Publication {
         self.published.store(revision, Ordering::SeqCst);
     }
 }
+
+#[cfg(test)]
+mod tests;

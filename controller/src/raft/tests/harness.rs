@@ -23,7 +23,7 @@ use tonic::Status;
 use super::super::consensus::Setup;
 use super::super::service::PeerService;
 use super::super::sessions::{LogStream, Sessions};
-use super::super::{Config, Consensus, ControllerId, Origin, Storage};
+use super::super::{Config, Consensus, ControllerId, MemoryDisk, Origin, Storage};
 use crate::proposer::ProposeError;
 
 /// How long anything in these tests may take. They wait for conditions; this only ends what would never come.
@@ -148,6 +148,16 @@ impl Cluster {
             readiness: Readiness::new(),
             shutdown: shutdown.clone(),
         }
+    }
+
+    /// A controller without a cluster, a disk or a socket, for tests with a paused clock.
+    pub(crate) async fn in_memory(&self, shutdown: &Shutdown) -> Consensus {
+        let setup = Setup {
+            storage: Storage::Memory(MemoryDisk::default()),
+            clock: Clock::simulated(1_800_000_000_000),
+            ..self.setup(&tempfile::tempdir().unwrap(), own_address(), shutdown)
+        };
+        Box::pin(Consensus::start(setup)).await.unwrap()
     }
 
     /// Starts a controller with a cluster of its own.

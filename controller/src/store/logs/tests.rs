@@ -13,6 +13,7 @@ use super::sweep::Expiry;
 use super::writer::Change;
 use super::{Disk, merge};
 
+mod audit;
 mod failing;
 
 pub(super) const GROUP: u64 = 7;

@@ -1,0 +1,20 @@
+//! Nothing is proposed that a controller may not understand.
+
+use berth_model::command::Command;
+use berth_model::level::KNOWN;
+use berth_process::shutdown::Shutdown;
+
+use super::harness::Cluster;
+use crate::proposer::ProposeError;
+
+#[tokio::test(start_paused = true)]
+async fn a_command_above_the_feature_level_is_not_proposed() {
+    let consensus = Cluster::new(51).in_memory(&Shutdown::new()).await;
+    let command = Command::SetInstanceHealth("01".repeat(16).parse().unwrap(), Default::default());
+    assert!(command.level() > consensus.view().level());
+    assert_eq!(consensus.proposer().propose(command.clone()).await.unwrap_err(), ProposeError::TooNew);
+    consensus.bootstrap().await.unwrap();
+    consensus.proposer().propose(Command::RaiseLevel(KNOWN)).await.unwrap();
+    let applied = consensus.proposer().propose(command).await;
+    assert!(matches!(applied, Ok(_) | Err(ProposeError::Rejected(_))), "{applied:?}");
+}
