@@ -33,7 +33,9 @@ fn no_test_sleeps() {
     let mut objections = Vec::new();
     for file in rust() {
         // Where the clock is paused or simulated, sleeping costs nothing and races with nothing.
-        if file.text.contains("start_paused") || file.path.contains("/simulated/") {
+        let is_simulated =
+            file.path.contains("/simulated/") || file.path.starts_with("controller/tests/simulation/");
+        if file.text.contains("start_paused") || is_simulated {
             continue;
         }
         // Waiting for a condition is made of pauses.
