@@ -299,3 +299,6 @@ fn assemble(partial: &mut Option<Table>, mut next: Table) -> Option<Table> {
     }
     Some(next)
 }
+
+#[cfg(test)]
+mod tests;

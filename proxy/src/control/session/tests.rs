@@ -1,0 +1,78 @@
+//! What a proxy sends to a controller that lets it wait.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use berth_process::clock::Clock;
+use berth_process::net::{self, BoxedIo, Listen};
+use berth_process::shutdown::OnError;
+use berth_proto::traffic::v1::proxies_server::{Proxies, ProxiesServer};
+use berth_proto::traffic::v1::{KeepAccessLogRequest, KeepAccessLogResponse};
+use tonic::{Request, Response};
+
+use super::*;
+
+/// Passes on the reports of each session, and never sends a table.
+#[derive(Clone)]
+struct Busy(mpsc::Sender<Streaming<Report>>);
+
+struct Connections(mpsc::Receiver<BoxedIo>);
+
+impl Proxies for Busy {
+    type SessionStream = futures::stream::Pending<Result<Table, Status>>;
+
+    async fn session(
+        &self,
+        request: Request<Streaming<Report>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        self.0.send(request.into_inner()).await.unwrap();
+        Ok(Response::new(futures::stream::pending()))
+    }
+
+    async fn keep_access_log(
+        &self,
+        _: Request<KeepAccessLogRequest>,
+    ) -> Result<Response<KeepAccessLogResponse>, Status> {
+        Err(Status::unavailable("busy"))
+    }
+}
+
+impl Listen for Connections {
+    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+        Ok((self.0.recv().await.ok_or(io::ErrorKind::NotConnected)?, self.local_addr()?))
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(([127, 0, 0, 1], 0).into())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_heartbeats_follow_the_first_report_until_there_is_a_table() {
+    let ((dialled, connections), (opened, mut sessions)) = (mpsc::channel(1), mpsc::channel(1));
+    let connector = Connector::custom(Arc::new(move |_address| {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        dialled.try_send(Box::new(far) as BoxedIo).unwrap();
+        Box::pin(std::future::ready(Ok(Box::new(near) as BoxedIo)))
+    }));
+    let (shutdown, routes) = (Shutdown::new(), tonic::service::Routes::new(ProxiesServer::new(Busy(opened))));
+    let serving = shutdown.clone();
+    shutdown.spawn("controller", OnError::Log, async move {
+        net::serve(routes, Connections(connections), None, &serving).await
+    });
+    let (controllers, signer) =
+        (vec!["busy:7400".to_owned()], Signer::new("key", "secret", Clock::simulated(0)));
+    let session =
+        Session::simulated(controllers, connector, signer, "host".to_owned(), &shutdown, Box::new(|_| {}));
+    let running = Box::pin(session.run(shutdown.token().clone()));
+    shutdown.spawn("proxy", OnError::Log, async move {
+        running.await;
+        io::Result::Ok(())
+    });
+    let (mut reports, mut heartbeats) = (sessions.recv().await.unwrap(), Vec::new());
+    for _ in 0..4 {
+        heartbeats.push(timeout(REPORT * 2, reports.message()).await.unwrap().unwrap().unwrap().is_beat);
+    }
+    assert_eq!(heartbeats, [false, true, true, true]);
+}
