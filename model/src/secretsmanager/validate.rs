@@ -153,7 +153,8 @@ pub fn put(
     if let Some(id) = repeated(secret, token, sealed, view)? {
         return Ok(((secret.name.clone(), id), None));
     }
-    let mut stages = request.version_stages.clone();
+    let (mut stages, mut seen) = (request.version_stages.clone(), std::collections::BTreeSet::new());
+    stages.retain(|stage| seen.insert(stage.clone()));
     if secret.versions.is_empty() && !stages.is_empty() && !stages.iter().any(|stage| stage == CURRENT) {
         // The first one is the current one, whatever else it is.
         stages.push(CURRENT.to_owned());

@@ -33,6 +33,23 @@ fn the_first_version_is_the_current_one_whatever_else_it_is() {
 }
 
 #[test]
+fn a_stage_that_is_given_twice_is_stored_once() {
+    let mut world = World::new();
+    let mut admission = world.admission();
+    let (_, command) = validate::create(&create("s"), &NOTHING, &world.state, &mut admission).expect("made");
+    world.apply(command.expect("it is new"));
+    let request = pb::PutSecretValueRequest {
+        secret_id: Some("s".to_owned()),
+        secret_string: Some("value".to_owned()),
+        version_stages: vec![CURRENT.to_owned(); 2],
+        ..Default::default()
+    };
+    let (_, command) = validate::put(&request, &SEALED, &world.state, &mut admission).expect("put");
+    world.apply(command.expect("it is new"));
+    assert_eq!(world.state.secret("s").expect("there").versions[0].stages, [CURRENT]);
+}
+
+#[test]
 fn the_limit_is_on_the_value_and_not_on_its_base_64() {
     let mut world = World::new();
     let mut admission = world.admission();
