@@ -35,10 +35,12 @@ const RUNTIME: &str = "the runtime's threads";
 /// Completes once a part of the process has shown progress.
 type Probe = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 
+type NamedProbe = (&'static str, Arc<Probe>);
+
 /// The watchdog of this process.
 #[derive(Clone, Default)]
 pub struct Watchdog {
-    probes: Arc<Mutex<Vec<(&'static str, Arc<Probe>)>>>,
+    probes: Arc<Mutex<Vec<NamedProbe>>>,
 }
 
 /// What the watching thread sees of the task.
