@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::api::auth::session::{Assumed, Claims};
 use crate::api::auth::{Origin, Principal};
 use crate::api::authorization::trusts_service;
+use crate::api::error::{Error, Unauthenticated};
 use crate::api::handlers::{Handlers, Shared};
 use crate::api::transport::Transport;
 use crate::region::Chosen;
@@ -137,6 +138,11 @@ impl Client {
     }
 
     fn holder(&self, claims: Claims, region: Option<&Region>) -> Result<Caller, Failure> {
+        if self.shared.now().unix_ms() >= claims.until_unix_ms {
+            return Err(denied(Error::from(Unauthenticated::SessionExpired).to_string()));
+        }
+        // The API checks expiry by the host's clock, and a jump of that must not fail a stack. A caller is made anew for each step.
+        let claims = Claims { until_unix_ms: i64::MAX, ..claims };
         let principal =
             self.shared.authenticator.holder(claims).map_err(|error| denied(error.to_string()))?;
         Ok(Caller::new(principal, region))

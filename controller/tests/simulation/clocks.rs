@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
+use serde_json::json;
+
+use crate::api::items;
 use crate::workload::Workload;
-use crate::world::scenario;
+use crate::world::{scenario, until};
 
 #[test]
 fn steps_of_hours_and_weeks_leave_time_schedules_and_secrets_intact() {
@@ -16,5 +20,29 @@ fn steps_of_hours_and_weeks_leave_time_schedules_and_secrets_intact() {
             world.await_voters().await;
         }
         workload.check_recovery().await;
+    });
+}
+
+#[test]
+fn a_stack_continues_while_the_leaders_clock_is_weeks_ahead() {
+    scenario(3, async |world| {
+        let (api, leader) = (world.api(), world.leader().await);
+        // Each resource waits for the one before, so most are created after the step.
+        let topic = |number: usize| {
+            let before = Vec::from_iter(number.checked_sub(1).map(|before| format!("T{before}")));
+            (format!("T{number}"), json!({"Type": "AWS::SNS::Topic", "DependsOn": before}))
+        };
+        let template = json!({"Resources": serde_json::Map::from_iter((0..10).map(topic))}).to_string();
+        api.must("cloudformation.CreateStack", json!({"stack_name": "chain", "template_body": template}))
+            .await;
+        world.step_clock(leader, 30 * 24 * 3_600);
+        let status = until("the operation ends", async || {
+            let read = api.must("cloudformation.DescribeStacks", json!({"stack_name": "chain"})).await;
+            let status = items(&read["stacks"])[0]["stack_status"].to_string();
+            ensure!(!status.contains("IN_PROGRESS"), "{read}");
+            Ok(status)
+        })
+        .await;
+        assert_eq!(status, r#""CREATE_COMPLETE""#);
     });
 }
