@@ -12,6 +12,7 @@ use berth_model::state::{State, View};
 use berth_process::reconcile::{self, Handle, Key, Row, Status};
 pub(crate) use berth_process::reconcile::{Outcome, progress, without_timeout};
 use berth_process::shutdown::Shutdown;
+use futures::future::BoxFuture;
 use instant_acme::ExternalAccountKey;
 
 use crate::api::handlers::Handlers;
@@ -42,7 +43,11 @@ pub(crate) struct Job {
     pub(crate) acme: Option<Acme>,
     /// The URL of `--remote-write`.
     pub(crate) remote_write: Option<String>,
+    pub(crate) before_round: Option<BeforeRound>,
 }
+
+/// Runs at the start of each round, with the name of the job and the key. A simulation plants faults with it.
+pub type BeforeRound = Arc<dyn Fn(&'static str, String) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The ACME server that issues certificates.
 #[derive(Clone, Default)]
@@ -95,9 +100,15 @@ pub(crate) fn start<W: Worker>(job: &Job, epoch: &Shutdown) -> Box<dyn Group> {
         move || worker.keys(&job.feed.view(), job.now())
     };
     let job = job.clone();
-    let round = move |key| {
+    let round = move |key: W::Key| {
         let (worker, now) = (Arc::clone(&worker), job.now());
-        async move { Box::pin(worker.round(key, now)).await }
+        let planted = job.before_round.as_ref().map(|before| before(name, key.to_string()));
+        async move {
+            if let Some(planted) = planted {
+                planted.await;
+            }
+            Box::pin(worker.round(key, now)).await
+        }
     };
     let row = Row::new(name, resync, keys, round)
         .concurrency(concurrency)

@@ -41,5 +41,6 @@ mod warning;
 pub mod web;
 mod wiring;
 
+pub use job::BeforeRound;
 pub use start::{Environment, Error, run};
 pub use threads::Threads;

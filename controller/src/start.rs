@@ -19,6 +19,7 @@ use prometheus_client::registry::Registry;
 
 use crate::api::auth::NotASealingKey;
 use crate::config::Config;
+use crate::job::BeforeRound;
 use crate::proposer::ProposeError;
 use crate::raft::consensus::Setup;
 use crate::raft::membership::MembershipError;
@@ -66,6 +67,8 @@ pub struct Environment<L> {
     pub storage: Storage,
     /// Carries requests to outside servers. `None` is the network.
     pub web: Option<Arc<dyn web::Transport>>,
+    /// Only a simulation sets it.
+    pub before_round: Option<BeforeRound>,
     /// The wall clock.
     pub clock: Clock,
     /// Where random numbers come from.
@@ -157,6 +160,7 @@ pub async fn run<L: Listen>(
         certificate,
         storage,
         web,
+        before_round,
         clock,
         entropy,
         shutdown,
@@ -248,7 +252,7 @@ pub async fn run<L: Listen>(
                 Ok::<(), std::convert::Infallible>(())
             });
         }
-        parts.start(&consensus, &threads, &shutdown);
+        parts.start(&consensus, before_round, &threads, &shutdown);
         if !shutdown.token().is_cancelled() {
             signal.await;
         }

@@ -23,7 +23,7 @@ use crate::api::{self, Api};
 use crate::client::Client;
 use crate::config::Config;
 use crate::console::Console;
-use crate::job::{Acme, Job};
+use crate::job::{Acme, BeforeRound, Job};
 use crate::limits::PROXY_REPORT_BYTES;
 use crate::proposer::Proposer;
 use crate::protocol::internal::Internal;
@@ -228,6 +228,7 @@ impl Assembled {
             drivers,
             acme: config.acme_directory.clone().map(|directory| Acme { directory, binding }),
             remote_write: config.remote_write.clone(),
+            before_round: None,
         };
         Ok(Self {
             routes,
@@ -248,7 +249,13 @@ impl Assembled {
     }
 
     /// Starts what only makes sense for a controller that takes part.
-    pub(super) fn start(self, consensus: &Consensus, threads: &Threads, shutdown: &Shutdown) {
+    pub(super) fn start(
+        self,
+        consensus: &Consensus,
+        before_round: Option<BeforeRound>,
+        threads: &Threads,
+        shutdown: &Shutdown,
+    ) {
         let until = |name, future: futures::future::BoxFuture<'static, ()>| {
             let token = shutdown.token().clone();
             shutdown.spawn(name, OnError::Shutdown, async move {
@@ -294,8 +301,13 @@ impl Assembled {
             heard.reset();
             samples.reset();
         };
-        let lead =
-            leader::run(consensus.clone(), (self.context, self.job), begin, self.current, shutdown.clone());
+        let lead = leader::run(
+            consensus.clone(),
+            (self.context, Job { before_round, ..self.job }),
+            begin,
+            self.current,
+            shutdown.clone(),
+        );
         let _entered = threads.enter();
         until("leader", Box::pin(lead));
     }

@@ -9,6 +9,7 @@ mod api;
 mod clocks;
 mod failover;
 mod isolation;
+mod jobs;
 mod outside;
 mod pass_role;
 mod proxy;

@@ -59,7 +59,9 @@ impl Subscriber for Trace {
         let (ms, level) = (ELAPSED_MS.load(Ordering::Relaxed), *event.metadata().level());
         println!("{:3}.{:03} {} {level}{line}", ms / 1_000, ms % 1_000, host.trim_matches('"'));
         // A wrong clock needs a person, and the simulation makes clocks wrong.
-        assert!(level != Level::ERROR || line.contains("clock"), "a controller logged an error:{line}");
+        let is_expected =
+            line.contains("clock") || (line.contains("quarantined") && crate::jobs::is_planted());
+        assert!(level != Level::ERROR || is_expected, "a controller logged an error:{line}");
     }
 
     fn enter(&self, span: &Id) {

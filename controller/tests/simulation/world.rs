@@ -28,7 +28,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use crate::api::{Api, items};
 use crate::outside::Outside;
-use crate::{isolation, trace};
+use crate::{isolation, jobs, trace};
 
 pub(crate) const HOME: &str = "us-east-1";
 pub(crate) const SECOND_REGION: &str = "eu-west-1";
@@ -172,6 +172,7 @@ impl World {
             connector: connector(),
             certificate: None,
             storage: Storage::Memory(machine.disk.clone()),
+            before_round: Some(Arc::new(jobs::before_round)),
             web: Some(Arc::new(self.0.outside.clone())),
             clock: machine.clock.0.clone(),
             entropy: machine.entropy.clone(),

@@ -1,0 +1,149 @@
+//! A panic or a hang in a background job affects one key.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::ensure;
+use berth_process::reconcile::TIMEOUT;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::api::{Api, items};
+use crate::outside::HEALTHY;
+use crate::workload::resources;
+use crate::world::{SECOND_REGION, World, scenario, until};
+
+/// The jobs for which [`create_work`] creates a key in a region.
+const JOBS: [&str; 7] =
+    ["hook", "alarm-action", "private-certificate", "stack", "image-expiry", "event-router", "delivery"];
+
+/// Each run has a process of its own.
+static FAULT: OnceLock<Fault> = OnceLock::new();
+static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Panic,
+    Hang,
+}
+
+/// Whether a controller may log that it has quarantined a key.
+pub(crate) fn is_planted() -> bool {
+    FAULT.get().is_some()
+}
+
+/// Makes the rounds of the second region fail, and those of the `metrics` job, which has one key for all regions.
+pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static, ()> {
+    let is_faulty =
+        (key.starts_with(SECOND_REGION) || job == "metrics") && !IS_REPAIRED.load(Ordering::Relaxed);
+    let fault = FAULT.get().copied().filter(|_| is_faulty);
+    Box::pin(async move {
+        match fault {
+            None => {}
+            // Unlike `panic!`, this does not call the hook that ends the run.
+            Some(Fault::Panic) => std::panic::resume_unwind(Box::new("planted")),
+            Some(Fault::Hang) => std::future::pending().await,
+        }
+    })
+}
+
+#[test]
+fn a_panic_in_a_job_quarantines_one_key() {
+    scenario(1, async |world| check(&world, Fault::Panic, Duration::ZERO, "planted").await);
+}
+
+#[test]
+fn a_hang_in_a_job_quarantines_one_key() {
+    scenario(1, async |world| {
+        check(&world, Fault::Hang, TIMEOUT, "the round made no progress for 300s").await
+    });
+}
+
+async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
+    FAULT.get_or_init(|| fault);
+    let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
+    Box::pin(create_work(&second, "second")).await;
+    Box::pin(create_work(&home, "home")).await;
+    Box::pin(await_work(world, &home, "home")).await;
+    sleep(delay).await;
+    until("each job has quarantined its faulty key", async || {
+        let found = quarantined(&home).await;
+        let mut expected =
+            Vec::from_iter(JOBS.iter().chain(&["metrics"]).map(|job| (json!(job), json!(error))));
+        expected.sort_by_key(|(job, _)| job.to_string());
+        ensure!(found == expected, "{found:?}");
+        Ok(())
+    })
+    .await;
+    IS_REPAIRED.store(true, Ordering::Relaxed);
+    sleep(delay).await;
+    Box::pin(await_work(world, &second, "second")).await;
+    until("no key is quarantined", async || {
+        let found = quarantined(&home).await;
+        ensure!(found.is_empty(), "{found:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// The job and the error of each quarantined key, by job.
+async fn quarantined(api: &Api) -> Vec<(Value, Value)> {
+    let (listed, mut found) = (api.must("admin.ListReconcilers", json!({})).await, Vec::new());
+    for job in items(&listed["reconcilers"]) {
+        let errors = job["quarantined_keys"].as_object().into_iter().flat_map(|keys| keys.values());
+        found.extend(errors.map(|error| (job["name"].clone(), error.clone())));
+    }
+    found.sort_by_key(|(job, _)| job.to_string());
+    found
+}
+
+async fn create_work(api: &Api, name: &str) {
+    let url = |path: &str| format!("{HEALTHY}/{name}/{path}");
+    api.must("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
+    resources::definition(api, "web", "web").await;
+    let hook = json!({"hook_target_arn": url("hook"), "lifecycle_stages": ["DEPLOYMENT_LIFECYCLE_HOOK_STAGE_PRE_SCALE_UP"]});
+    let service = json!({
+        "service_name": "web", "task_definition": "web", "desired_count": 1, "deployment_configuration": {"lifecycle_hooks": [hook]},
+    });
+    api.must("ecs.CreateService", service).await;
+    let alarm = json!({
+        "alarm_name": "alarm", "namespace": "Shop", "metric_name": "Errors", "statistic": "Sum", "period": 60, "evaluation_periods": 1,
+        "threshold": 1, "comparison_operator": "GreaterThanThreshold", "treat_missing_data": "breaching", "alarm_actions": [url("alarm")],
+    });
+    api.must("cloudwatch.PutMetricAlarm", alarm).await;
+    api.must("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
+    api.must(
+        "cloudformation.CreateStack",
+        json!({"stack_name": "stack", "template_body": resources::TEMPLATE}),
+    )
+    .await;
+    api.must("ecr.CreateRepository", json!({"repository_name": "web"})).await;
+    let topic = api.must("sns.CreateTopic", json!({"name": "news"})).await["topic_arn"].take();
+    api.must("sns.Subscribe", json!({"topic_arn": topic, "protocol": "http", "endpoint": url("sns")})).await;
+    api.must("events.PutRule", json!({"name": "shop", "event_pattern": r#"{"source": ["shop"]}"#})).await;
+    api.must("events.PutTargets", json!({"rule": "shop", "targets": [{"id": "topic", "arn": topic}]})).await;
+    api.must(
+        "events.PutEvents",
+        json!({"entries": [{"source": "shop", "detail_type": "order", "detail": "{}"}]}),
+    )
+    .await;
+}
+
+async fn await_work(world: &World, api: &Api, name: &str) {
+    until("the jobs have done their work", async || {
+        for path in ["hook", "alarm", "sns"] {
+            ensure!(
+                !world.outside().accepted(&format!("{HEALTHY}/{name}/{path}"), "").is_empty(),
+                "no {path}"
+            );
+        }
+        let stacks = api.must("cloudformation.DescribeStacks", json!({"stack_name": "stack"})).await;
+        ensure!(stacks["stacks"][0]["stack_status"] == "CREATE_COMPLETE", "{stacks}");
+        let certificates = api.must("acm.ListCertificates", json!({})).await;
+        ensure!(certificates.to_string().contains("ISSUED"), "{certificates}");
+        Ok(())
+    })
+    .await;
+}
