@@ -133,11 +133,20 @@ mod tests {
     use crate::table::Surface;
 
     #[test]
-    fn a_quarantined_key_is_shown_with_its_panic() {
-        let quarantined_keys = [("default/web".to_owned(), "overflow".to_owned())].into();
-        let service = Reconciler { name: "service".to_owned(), quarantined_keys, ..Reconciler::default() };
-        let shown = quarantined(&[service, Reconciler::default()]);
-        assert_eq!(shown, "\nQuarantined: service default/web: the planner panicked: \"overflow\"");
+    fn failures_are_shown_with_their_keys_and_cannot_control_the_terminal() {
+        let named = |name: &str| Reconciler { name: name.to_owned(), ..Reconciler::default() };
+        let one = |key: &str, error: &str| [(key.to_owned(), error.to_owned())].into();
+        let shown = failures(&[
+            Reconciler { quarantined_keys: one("default/web", "overflow"), ..named("service") },
+            Reconciler { failing_keys: one("a\x1b", "\x1b[2J"), last_error: "old".into(), ..named("hook") },
+            Reconciler { last_error_key: "shop".into(), last_error: "no leader".into(), ..named("stack") },
+            named("volume"),
+        ]);
+        let expected = r#"
+Quarantined: service default/web: "overflow"
+Failing: hook a\u{1b}: "\u{1b}[2J"
+Last error: stack shop: "no leader""#;
+        assert_eq!(shown, expected);
     }
 
     #[test]
