@@ -1,4 +1,7 @@
 //! Runs work that may take long on the CPU, away from the threads that serve connections and timers.
+//!
+//! A panic continues in the caller. On a single-threaded runtime the work runs in place, because a simulation must not depend on
+//! the timing of other threads.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -6,19 +9,42 @@ use std::sync::LazyLock;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// One for each core, and a few more, so that short work does not wait behind a few slow calls.
-static SLOTS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get) + 4));
+/// Separate, so that no number of requests can delay a planner.
+static LEADER: LazyLock<Semaphore> = LazyLock::new(slots);
+static REQUESTS: LazyLock<Semaphore> = LazyLock::new(slots);
 
-/// Runs `work` on a blocking thread as soon as a slot is free. A panic continues in the caller.
-///
-/// On a single-threaded runtime it runs in place, because a simulation must not depend on the timing of other threads.
+/// Runs the work of a planner or a job, as soon as a slot is free.
 pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    run_in(Some(&LEADER), work).await
+}
+
+/// Runs work whose cost a request decides, as soon as a slot is free.
+pub(crate) async fn run_for_request<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    run_in(Some(&REQUESTS), work).await
+}
+
+/// Runs work that must not wait for a slot, such as a routing update. The caller bounds how much of it there is.
+pub(crate) async fn run_now<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    run_in(None, work).await
+}
+
+/// One for each core, and a few more, so that short work does not wait behind a few slow calls.
+fn slots() -> Semaphore {
+    Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get) + 4)
+}
+
+async fn run_in<T: Send + 'static>(
+    pool: Option<&'static Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         tokio::task::coop::consume_budget().await;
         return work();
     }
-    let slot = SLOTS.acquire().await.expect("the semaphore is never closed");
+    let slot = match pool {
+        Some(pool) => Some(pool.acquire().await.expect("the semaphore is never closed")),
+        None => None,
+    };
     let span = tracing::Span::current();
     let finished = tokio::task::spawn_blocking(move || {
         let _slot = slot;
@@ -29,5 +55,22 @@ pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and drops the caller too.
         Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn planners_and_routing_run_while_requests_take_every_slot() {
+        let all = REQUESTS.acquire_many(slots().available_permits().try_into().unwrap()).await.unwrap();
+        let mut request = Box::pin(run_for_request(|| "request"));
+        assert_eq!((run(|| "planner").await, run_now(|| "routing").await), ("planner", "routing"));
+        assert_eq!((&mut request).now_or_never(), None);
+        drop(all);
+        assert_eq!(request.await, "request");
     }
 }

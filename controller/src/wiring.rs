@@ -238,7 +238,7 @@ impl PeerSessions for PeerDoor {
         request: peer::CopyMetricsRequest,
     ) -> Result<peer::CopyMetricsResponse, Status> {
         let metrics = self.metrics.clone();
-        Ok(crate::compute::run(move || metrics.page(&request)).await)
+        Ok(crate::compute::run_now(move || metrics.page(&request)).await)
     }
 
     fn hear_samples(&self, news: News) {

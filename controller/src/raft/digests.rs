@@ -62,7 +62,7 @@ impl Digests {
             let Some(view) = self.0.waiting.lock().take() else { continue };
             let digest =
                 move || StateDigest { revision: view.revision(), digest: format!("{:032x}", view.digest()) };
-            self.retain(compute::run(digest).await);
+            self.retain(compute::run_now(digest).await);
         }
     }
 

@@ -39,7 +39,7 @@ impl Handlers {
         let (request, view) =
             self.read(request, |request, view| Ok((request.clone(), view.clone()))).await?.into_inner();
         let source = self.shared().parts.metrics.of(&view.scope().region);
-        let answer = crate::compute::run(move || answer(&request, &view, &source, now)).await;
+        let answer = crate::compute::run_for_request(move || answer(&request, &view, &source, now)).await;
         Ok(Response::new(answer.map_err(|error| Error::from(error).into_status())?))
     }
 }

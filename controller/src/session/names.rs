@@ -79,7 +79,7 @@ impl Sessions {
             if !is_current(&followers, &view) {
                 // The first round computes every name, which takes too long for the threads that run consensus.
                 let domain = domain.clone();
-                followers = crate::compute::run(move || follow(followers, &view, &domain)).await;
+                followers = crate::compute::run_now(move || follow(followers, &view, &domain)).await;
                 has_published = self.publish_names(&followers);
             }
             sleep(if has_published { self.broadcast_pause() } else { NETWORK_PAUSE }).await;

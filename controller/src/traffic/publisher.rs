@@ -142,7 +142,7 @@ impl Proxies {
             } else {
                 // Some rounds render a whole table, which takes too long for the threads that run Raft.
                 let proxies = self.clone();
-                regions = crate::compute::run(move || proxies.update(regions, &view, key_sets)).await;
+                regions = crate::compute::run_now(move || proxies.update(regions, &view, key_sets)).await;
             }
             sleep(PACE).await;
             tokio::select! {

@@ -88,7 +88,7 @@ impl Heard {
     /// and callers that waited for it on Raft's threads would cost a new leader its term.
     pub async fn unblocked<T: Send + 'static>(&self, call: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let heard = self.clone();
-        crate::compute::run(move || call(&heard)).await
+        crate::compute::run_now(move || call(&heard)).await
     }
 
     /// Forgets everything: a new leader has heard of nobody yet.
@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(live.iter().map(|live| live.proxy.as_str()).collect::<Vec<_>>(), ["a"]);
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_runtime_goes_on_while_a_call_waits_for_the_planner() {
         let heard = Heard::default();
         let ((locked, is_locked), (finish, planning)) =

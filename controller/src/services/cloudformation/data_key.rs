@@ -45,7 +45,9 @@ pub(super) async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     // A panic costs one request or one stack its result.
-    let result = crate::compute::run(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work))).await;
+    let result =
+        crate::compute::run_for_request(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)))
+            .await;
     result.map_err(|_| ApiError::new(Exception::Server, "The template could not be evaluated."))
 }
 

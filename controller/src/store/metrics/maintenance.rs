@@ -66,7 +66,7 @@ pub async fn keep(store: MetricStore, clock: Clock) {
         ticks.tick().await;
         let now = minute(berth_model::core::time::Timestamp::from_unix_ms(clock.unix_ms()));
         let round = store.clone();
-        let done = crate::compute::run(move || round.tidy(now)).await;
+        let done = crate::compute::run_now(move || round.tidy(now)).await;
         if let Err(error) = done
             && told.is_none_or(|told| told.elapsed() >= TOLD_EVERY)
         {
