@@ -152,7 +152,7 @@ pub enum Error {
 impl Api {
     /// Puts the API together. Callers are known by the keys in the state, whose secrets the identity unseals.
     pub fn new(parts: Parts, identity: &ClusterIdentity, registry: &mut Registry) -> Result<Self, Error> {
-        let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.host())?;
+        let authenticator = Authenticator::new(Arc::clone(&parts.consensus), identity, parts.clock.clone())?;
         let authenticator = Arc::new(authenticator);
         let edge = Edge { entropy: parts.entropy.clone(), metrics: Metrics::register(registry) };
         parts.audit.register_metrics(registry);

@@ -1,6 +1,6 @@
 //! Runs work that may take long on the CPU, away from the threads that serve connections and timers.
 //!
-//! A panic continues in the caller. On a single-threaded runtime the work runs in place, because a simulation must not depend on
+//! A panic continues in a caller that gets a result. On a single-threaded runtime the work runs in place, because a simulation must not depend on
 //! the timing of other threads.
 
 use std::num::NonZero;
@@ -28,6 +28,25 @@ pub(crate) async fn run_now<T: Send + 'static>(work: impl FnOnce() -> T + Send +
     run_in(None, work).await
 }
 
+/// Starts work that continues even if the returned future is dropped. The caller bounds how much of it there is.
+pub(crate) fn start(work: impl FnOnce() + Send + 'static) -> impl Future<Output = ()> {
+    let running = if is_simulated() {
+        work();
+        None
+    } else {
+        Some(tokio::task::spawn_blocking(work))
+    };
+    async move {
+        if let Some(running) = running {
+            drop(running.await);
+        }
+    }
+}
+
+fn is_simulated() -> bool {
+    Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
+}
+
 /// One for each core, and a few more, so that short work does not wait behind a few slow calls.
 fn slots() -> Semaphore {
     Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get) + 4)
@@ -37,7 +56,7 @@ async fn run_in<T: Send + 'static>(
     pool: Option<&'static Semaphore>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+    if is_simulated() {
         tokio::task::coop::consume_budget().await;
         return work();
     }

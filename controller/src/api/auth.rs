@@ -47,7 +47,10 @@ pub(crate) struct Authenticator {
     consensus: Arc<dyn Consensus>,
     sealing_key: SealingKey,
     keyring: Keyring,
+    /// The host's clock, which clients' clocks are compared with.
     clock: Clock,
+    /// The same without its jumps, by which controllers sign their calls to each other.
+    checked_clock: Clock,
     verified: Verified,
 }
 
@@ -74,7 +77,8 @@ impl Authenticator {
             consensus,
             sealing_key,
             keyring: Keyring::new(identity),
-            clock,
+            clock: clock.host(),
+            checked_clock: clock,
             verified: Verified::default(),
         })
     }
@@ -185,7 +189,11 @@ impl Authenticator {
     fn peer(&self, id: &str, token: &str, stateless: bool, now_unix_ms: i64) -> Result<Principal, Error> {
         for (key, role) in self.keyring.file_keys() {
             if id == key.access_key_id {
-                token::verify(token, &key.secret_access_key, now_unix_ms).map_err(Unauthenticated::from)?;
+                // A leader whose clock has jumped keeps its term, so it must still serve the reads and writes of its followers.
+                let verify = |now_unix_ms| token::verify(token, &key.secret_access_key, now_unix_ms);
+                let verified =
+                    verify(now_unix_ms).or_else(|error| verify(self.checked_clock.unix_ms()).or(Err(error)));
+                verified.map_err(Unauthenticated::from)?;
                 return Ok(Principal::of_key(id, role));
             }
         }

@@ -16,7 +16,6 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Consensus;
@@ -122,8 +121,7 @@ impl StateBudget {
             && self.may_be_full()
             && (self.is_stale() || self.size().admitted_bytes > 0)
         {
-            // It fails only if the process is stopping. The last measurement then decides.
-            drop(self.measure(turn).await);
+            self.measure(turn).await;
         }
         let bytes = self.size().bytes;
         if bytes < self.limit_bytes {
@@ -166,10 +164,10 @@ impl StateBudget {
         }
     }
 
-    fn measure(&self, turn: OwnedSemaphorePermit) -> JoinHandle<()> {
+    fn measure(&self, turn: OwnedSemaphorePermit) -> impl Future<Output = ()> + use<> {
         let (size, counted) = (Arc::clone(&self.size), self.size().admitted_bytes);
         let (view, began) = (self.consensus.view(), Instant::now());
-        tokio::task::spawn_blocking(move || {
+        crate::compute::start(move || {
             let bytes = view.stored_bytes();
             let due_at = Some(began + (began.elapsed() * PAUSE_FACTOR).max(SHORTEST_PAUSE));
             let mut size = size.lock();
