@@ -12,6 +12,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use berth_model::core::time::Timestamp;
+use berth_model::iam::access_key::Role;
 use berth_process::clock::Clock;
 use berth_process::entropy::Entropy;
 use berth_process::identity::ClusterIdentity;
@@ -178,22 +179,33 @@ impl Authenticator {
         }
         let secret = self.sealing_key.unseal_stored(&id, &key.sealed_secret);
         let secret = secret.ok_or_else(|| Unauthenticated::Unreadable(id.clone()))?;
-        let claims = token::verify(token, &secret, now_unix_ms).map_err(Unauthenticated::from)?;
+        let claims = self.verify(token, &secret, key.role, now_unix_ms)?;
         let principal = Principal::of_stored(key, &view);
         let until_unix_ms = claims.expires_at.saturating_mul(1_000);
         self.verified.remember(token, &key.sealed_secret, &principal, now_unix_ms, until_unix_ms);
         Ok(principal)
     }
 
+    /// A leader whose clock has jumped keeps its term, so it must still accept the reads and writes of its followers.
+    fn verify(
+        &self,
+        token: &str,
+        secret: &str,
+        role: Role,
+        now_unix_ms: i64,
+    ) -> Result<token::Claims, Unauthenticated> {
+        let verified = token::verify(token, secret, now_unix_ms).or_else(|error| match role {
+            Role::Peer => token::verify(token, secret, self.checked_clock.unix_ms()).or(Err(error)),
+            _ => Err(error),
+        });
+        verified.map_err(Unauthenticated::from)
+    }
+
     /// A key that the state does not have: that of the controllers, that of the proxies, or nobody's.
     fn peer(&self, id: &str, token: &str, stateless: bool, now_unix_ms: i64) -> Result<Principal, Error> {
         for (key, role) in self.keyring.file_keys() {
             if id == key.access_key_id {
-                // A leader whose clock has jumped keeps its term, so it must still serve the reads and writes of its followers.
-                let verify = |now_unix_ms| token::verify(token, &key.secret_access_key, now_unix_ms);
-                let verified =
-                    verify(now_unix_ms).or_else(|error| verify(self.checked_clock.unix_ms()).or(Err(error)));
-                verified.map_err(Unauthenticated::from)?;
+                self.verify(token, &key.secret_access_key, role, now_unix_ms)?;
                 return Ok(Principal::of_key(id, role));
             }
         }
