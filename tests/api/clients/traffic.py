@@ -1,6 +1,7 @@
 """What clients see of rules, redirects and cookies: through a real proxy, to servers of this program's own."""
 
 import base64
+import contextlib
 import http.client
 import http.server
 import json
@@ -24,6 +25,13 @@ class Server(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self):
+        # h2spec breaks some requests after their headers. A response before the end of the request would race with the proxy's error.
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        while self.headers["Transfer-Encoding"] == "chunked":
+            size = int(self.rfile.readline() or b"0", 16)
+            self.rfile.read(size + 2)
+            if not size:
+                break
         body = f"{self.server.server_port} {self.path} {self.headers['Host']}".encode()
         if self.path == "/keys":
             body = json.dumps(KEYS).encode()
@@ -32,8 +40,15 @@ class Server(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    do_POST = do_GET
+
     def log_message(self, *_):
         pass
+
+    def handle(self):
+        # These tracebacks would hide the failed assertion.
+        with contextlib.suppress(ConnectionError):
+            super().handle()
 
 
 def serve(is_ill=False, context=None):
