@@ -13,6 +13,7 @@ use crate::command::Command;
 use crate::ecs::capacity_provider::is_custom;
 use crate::ecs::command::{QueueTasks, RolloutStep, StartTasks, Taggable, TaskSetChange};
 use crate::ecs::placement::Decision;
+use crate::ecs::service::event::ACTION_LEVEL;
 use crate::state::Installation;
 
 /// What this build understands. It rises with every release that has commands, or effects of commands, which others lack.
@@ -84,6 +85,11 @@ impl Command {
                 }
             }
         }
+        if let Self::AdvanceService(advance) = &mut self
+            && level < ACTION_LEVEL
+        {
+            advance.events.iter_mut().for_each(|event| *event = event.message().to_owned().into());
+        }
         self
     }
 
@@ -113,6 +119,9 @@ impl Command {
         match self {
             Self::EndAgent(_) => 1,
             Self::ResetTime(_) => 18,
+            Self::AdvanceService(advance) if advance.events.iter().any(|it| it.action().is_some()) => {
+                ACTION_LEVEL
+            }
             Self::Route53(_) => crate::route53::LEVEL,
             Self::Acm(command) if command.is_new() => crate::route53::LEVEL,
             Self::Access(_) => crate::access::LEVEL,

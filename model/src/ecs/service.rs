@@ -6,18 +6,20 @@ use berth_proto::ecs::v1 as pb;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::{DeploymentId, Generation, Revision, ServiceKey, TaskDefinitionKey};
+use crate::core::id::{DeploymentId, Generation, ServiceKey, TaskDefinitionKey};
 use crate::core::time::Timestamp;
 use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::placement::refusal::Refused;
 
+pub mod event;
 pub(crate) mod revert;
 pub mod rollout;
 pub mod settings;
 pub mod shifting;
 pub mod task_set;
 
+pub use event::{NewEvent, ServiceAction, ServiceEvent};
 use rollout::{Records, TaskFailure};
 use settings::DeploymentSettings;
 use task_set::{Controller, TaskSet};
@@ -170,17 +172,6 @@ pub enum Rollout {
     Completed,
     /// Given up.
     Failed,
-}
-
-/// Something that happened to a service.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceEvent {
-    /// Revision at which it was recorded, and its place among those of the same revision.
-    pub id: (Revision, u32),
-    /// When.
-    pub created_at: Timestamp,
-    /// ECS's text.
-    pub message: String,
 }
 
 // === impl ServiceStatus ===

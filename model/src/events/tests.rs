@@ -15,7 +15,7 @@ use crate::command;
 use crate::core::id::InstanceId;
 use crate::core::wire::Wire;
 use crate::ecs::command::AdvanceService;
-use crate::ecs::service::Rollout;
+use crate::ecs::service::{Rollout, ServiceAction};
 use crate::fixture::{self, Machine, START};
 use crate::host;
 
@@ -136,14 +136,21 @@ fn deployments_and_service_actions_are_recorded() {
         steady: false,
         retire: false,
         events: vec![
-            "(service web) is unable to consistently start tasks successfully.".into(),
-            "other".into(),
+            // As an entry below `ACTION_LEVEL` has it.
+            "(service web) is unable to consistently start tasks successfully.".to_owned().into(),
+            "other".to_owned().into(),
+            ServiceAction::SteadyState.with("any wording".to_owned()),
         ],
         desired_count: None,
         steps: Vec::new(),
     };
-    machine.must(command::Command::AdvanceService(advance));
-    assert_eq!(names(&machine), ["InProgress", "Failed", "SERVICE_TASK_START_IMPAIRED"]);
+    let advance = command::Command::AdvanceService(advance);
+    assert_eq!((advance.level(), advance.clone().at_level(17).level()), (18, 0));
+    machine.must(advance);
+    assert_eq!(
+        names(&machine),
+        ["InProgress", "Failed", "SERVICE_STEADY_STATE", "SERVICE_TASK_START_IMPAIRED"]
+    );
 }
 
 #[test]

@@ -197,7 +197,7 @@ cases!(
         controller.define(small_definition("small")).await;
         controller.serve("web", "small", 0).await;
         for number in 0..105 {
-            let events = vec![format!("(service web) event {number}.")];
+            let events = vec![format!("(service web) event {number}.").into()];
             let command = AdvanceService { events, ..advance(&controller, "web") };
             controller.consensus.apply(Command::AdvanceService(command)).unwrap();
         }

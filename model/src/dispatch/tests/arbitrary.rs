@@ -217,7 +217,7 @@ fn advance(state: &State, dice: &mut Dice) -> AdvanceService {
         ended: vec![deployment_id(dice), deployment_id(dice)],
         steady: dice.percent(50),
         retire: dice.percent(20),
-        events: (0..dice.below(3)).map(|number| format!("event {number}")).collect(),
+        events: (0..dice.below(3)).map(|number| format!("event {number}").into()).collect(),
         desired_count: None,
         steps: Vec::new(),
     }

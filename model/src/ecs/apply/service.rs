@@ -9,7 +9,9 @@ use crate::core::limits::EVENTS_PER_SERVICE;
 use crate::ecs::command::{AdvanceService, NewDeployment, RecordRefusal, ServiceUpdate};
 use crate::ecs::service::rollout::ServiceDeploymentStatus;
 use crate::ecs::service::task_set::Controller;
-use crate::ecs::service::{Deployment, DeploymentStatus, Service, ServiceEvent, ServiceStatus};
+use crate::ecs::service::{
+    Deployment, DeploymentStatus, Service, ServiceAction, ServiceEvent, ServiceStatus,
+};
 use crate::state::Ended;
 
 pub(crate) fn create(context: &mut Context<'_>, service: &Service) -> Reply {
@@ -162,8 +164,8 @@ pub(crate) fn advance(context: &mut Context<'_>, advance: &AdvanceService) -> Re
         context.ended(Ended::Service(key.clone()));
     }
     super::gateway::settle(context, key);
-    for message in &advance.events {
-        record_event(context, key, message);
+    for event in &advance.events {
+        record_action(context, key, event.message(), event.action());
     }
     context.changed(Change::Service(key.clone()));
     APPLIED
@@ -181,6 +183,10 @@ pub(crate) fn record_refusal(context: &mut Context<'_>, record: &RecordRefusal) 
 
 /// Adds an event to a service, unless it repeats the newest one.
 pub(crate) fn record_event(context: &mut Context<'_>, key: &ServiceKey, message: &str) {
+    record_action(context, key, message, None);
+}
+
+fn record_action(context: &mut Context<'_>, key: &ServiceKey, message: &str, action: Option<ServiceAction>) {
     let (revision, now) = (context.revision, context.now);
     let Ok(service) = context.service_mut(key) else { return };
     if service.events.back().is_some_and(|event| event.message == message) {
@@ -190,7 +196,7 @@ pub(crate) fn record_event(context: &mut Context<'_>, key: &ServiceKey, message:
         Some(event) if event.id.0 == revision => event.id.1 + 1,
         _ => 0,
     };
-    let event = ServiceEvent { id: (revision, place), created_at: now, message: message.to_owned() };
+    let event = ServiceEvent { id: (revision, place), created_at: now, message: message.to_owned(), action };
     service.events.push_back(event);
     while service.events.len() > EVENTS_PER_SERVICE {
         service.events.pop_front();

@@ -8,7 +8,7 @@ use crate::core::wire::Wire;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::service::rollout::NewRecord;
 use crate::ecs::service::settings::DeploymentSettings;
-use crate::ecs::service::{DeploymentBounds, Rollout};
+use crate::ecs::service::{DeploymentBounds, NewEvent, Rollout};
 
 /// A change of what is wanted of a service. Members that are `None` leave things as they are.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct AdvanceService {
     /// Nothing is left of a DRAINING service: it becomes INACTIVE.
     pub retire: bool,
     /// Texts of events to record. One that repeats the newest of its kind is dropped.
-    pub events: Vec<String>,
+    pub events: Vec<NewEvent>,
     /// For a DAEMON service: how many instances match.
     #[serde(default)]
     pub desired_count: Option<u32>,

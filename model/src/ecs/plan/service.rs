@@ -28,7 +28,9 @@ use crate::ecs::command::{AdvanceService, RolloutStep, StopTasks};
 use crate::ecs::interruption;
 use crate::ecs::limits::COMMANDS_PER_PLAN;
 use crate::ecs::service::task_set::Controller;
-use crate::ecs::service::{CRASH_MEMORY, Deployment, DeploymentStatus, Rollout, Service, ServiceStatus};
+use crate::ecs::service::{
+    CRASH_MEMORY, Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceStatus,
+};
 use crate::ecs::task::{DesiredStatus, StopCode, Task};
 use crate::plan::{Plan, Policy};
 use crate::state::State;
@@ -167,7 +169,7 @@ impl<'a> Round<'a, '_> {
     }
 
     /// Starts and stops what the arithmetic says; what there is to say of it, and whether anything waits.
-    fn fill(&mut self, census: &Census<'a>) -> (Vec<String>, Vec<RolloutStep>, bool) {
+    fn fill(&mut self, census: &Census<'a>) -> (Vec<NewEvent>, Vec<RolloutStep>, bool) {
         let counts = census.counts(self.service);
         let (mut texts, mut steps) = (Vec::new(), Vec::new());
         if self.dismiss_waiting(census) {
@@ -204,7 +206,7 @@ impl<'a> Round<'a, '_> {
         }
 
         if self.plan.is_quiet() && starts.blocked > 0 && census.is_at_rest() {
-            texts.push(events::stuck(self.service));
+            texts.push(events::stuck(self.service).into());
         }
         (texts, steps, starts.now > 0)
     }
@@ -213,7 +215,7 @@ impl<'a> Round<'a, '_> {
         &mut self,
         census: &Census<'a>,
         starts: Starts,
-        texts: &mut Vec<String>,
+        texts: &mut Vec<NewEvent>,
         steps: &mut Vec<RolloutStep>,
     ) -> Shortfall {
         let mut count = starts.now;
@@ -236,7 +238,9 @@ impl<'a> Round<'a, '_> {
         if next_attempt_at != self.primary.trouble.next_attempt_at {
             steps.push(RolloutStep::RetryAt(self.primary.id, next_attempt_at));
             let notable = next_attempt_at.filter(|_| self.primary.crashes >= backoff::NOTABLE_CRASHES);
-            texts.extend(notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now)));
+            texts.extend(
+                notable.map(|at| events::next_attempt(self.service, self.primary, at, self.now).into()),
+            );
         }
         if count > STARTS_PER_PLAN {
             count = STARTS_PER_PLAN;
@@ -352,7 +356,7 @@ impl<'a> Round<'a, '_> {
         &mut self,
         census: &Census<'_>,
         counts: &Counts,
-        texts: Vec<String>,
+        texts: Vec<NewEvent>,
         steps: Vec<RolloutStep>,
         is_waiting: bool,
     ) {
@@ -378,7 +382,7 @@ impl<'a> Round<'a, '_> {
         let is_success = is_done || is_early;
         if is_success && self.primary.rollout != Rollout::Completed && !self.primary.trouble.halted {
             advance.rollouts.push(completed(self.primary.id));
-            advance.events.push(events::completed(service, self.primary.id));
+            advance.events.push(events::completed(service, self.primary.id).into());
         } else if !is_success {
             advance.rollouts.extend(self.outlook(census, &mut advance.steps, is_waiting));
         }
@@ -388,7 +392,7 @@ impl<'a> Round<'a, '_> {
         if is_done && !service.steady {
             advance.events.push(events::steady(service));
         }
-        let is_new = |text: &String| events::is_new(service, self.primary, self.now, text);
+        let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
         advance.events.extend(texts.into_iter().filter(is_new));
         let is_nothing = advance.rollouts.is_empty() && advance.ended.is_empty() && advance.events.is_empty();
         if !(is_nothing && advance.steps.is_empty()) {

@@ -11,19 +11,10 @@ use crate::apply::Context;
 use crate::change::Change;
 use crate::core::id::{InstanceId, ServiceKey, TaskId};
 use crate::ecs::container_instance::{ContainerInstance, InstanceStatus};
-use crate::ecs::service::{Deployment, Service, ServiceEvent};
+use crate::ecs::service::{Deployment, Service, ServiceAction, ServiceEvent};
 use crate::ecs::task::{ContainerStatus, Task};
 use crate::events::inbox::{Fact, Kind};
 use crate::state::State;
-
-/// The beginnings of the service events that are service actions, after `(service NAME) `.
-const ACTIONS: [(&str, &str); 4] = [
-    ("has reached a steady state", "SERVICE_STEADY_STATE"),
-    ("is unable to consistently start tasks", IMPAIRED),
-    ("was unable to place a task", "SERVICE_TASK_PLACEMENT_FAILURE"),
-    ("has stopped tasks that waited", "SERVICE_TASK_PLACEMENT_FAILURE"),
-];
-const IMPAIRED: &str = "SERVICE_TASK_START_IMPAIRED";
 
 /// The tables before a command, as far as rules could match their events.
 pub(crate) struct Before {
@@ -126,14 +117,13 @@ fn deployments<'a>(known: &'a [Deployment], service: &'a Service) -> impl Iterat
 }
 
 fn action(service: &Service, event: &ServiceEvent) -> Option<Fact> {
-    let (_, text) = event.message.split_once(") ")?;
-    let (_, name) = ACTIONS.iter().find(|(start, _)| text.starts_with(start))?;
-    let reason = match *name {
-        IMPAIRED => {
+    let action = event.action.or_else(|| ServiceAction::of_old_text(&event.message))?;
+    let reason = match action {
+        ServiceAction::SteadyState => None,
+        ServiceAction::TaskStartImpaired => {
             service.primary().and_then(|it| it.trouble.last_failure.as_ref()).map(|it| it.reason.clone())
         }
-        "SERVICE_STEADY_STATE" => None,
-        _ => Some(event.message.clone()),
+        ServiceAction::TaskPlacementFailure => Some(event.message.clone()),
     };
-    Some(Fact::Action { service: service.key.clone(), name: (*name).to_owned(), reason })
+    Some(Fact::Action { service: service.key.clone(), name: action.as_str().to_owned(), reason })
 }

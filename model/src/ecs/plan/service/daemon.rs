@@ -31,7 +31,7 @@ use crate::ecs::placement::refusal::Refusal;
 use crate::ecs::placement::{Decision, How, PlacementRules};
 use crate::ecs::plan::gpu;
 use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
-use crate::ecs::service::{Deployment, DeploymentStatus, Rollout, Service};
+use crate::ecs::service::{Deployment, DeploymentStatus, NewEvent, Rollout, Service, ServiceAction};
 use crate::ecs::task::{DesiredStatus, Task, TaskStatus};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::ecs::view::fit::Conditions;
@@ -194,7 +194,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn start(&mut self, survey: &Survey, ids: &mut Ids, texts: &mut Vec<String>) {
+    fn start(&mut self, survey: &Survey, ids: &mut Ids, texts: &mut Vec<NewEvent>) {
         let mut vacant = survey.vacant.clone();
         if let Some(at) = backoff::not_before(self.primary, self.policy).filter(|at| *at > self.now) {
             vacant.retain(|id| !survey.crashed.contains(id));
@@ -214,7 +214,9 @@ impl<'a> Round<'a> {
         if let Some(refusals) = &placed.refusals {
             self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
             self.plan.notes.push(refusals.summary());
-            texts.push(refusals.event(self.service.key.name.as_str()));
+            texts.push(
+                ServiceAction::TaskPlacementFailure.with(refusals.event(self.service.key.name.as_str())),
+            );
         }
         for tasks in placed.tasks.chunks(TASKS_PER_COMMAND) {
             let service = Some((self.service.key.clone(), self.service.generation));
@@ -283,7 +285,7 @@ impl<'a> Round<'a> {
         true
     }
 
-    fn stop(&mut self, survey: &Survey, is_baking: bool, texts: &mut Vec<String>) {
+    fn stop(&mut self, survey: &Survey, is_baking: bool, texts: &mut Vec<NewEvent>) {
         let mut chosen = survey.surplus.clone();
         let mut floor = self.service.bounds.floor(survey.matching);
         if self.service.key.name.daemon().is_some() {
@@ -305,11 +307,11 @@ impl<'a> Round<'a> {
         push_stops(&mut self.plan, self.service, &survey.unhealthy, events::UNHEALTHY_REASON);
         let nothing_comes = survey.vacant.is_empty() && !survey.is_leaving && chosen.is_empty();
         if is_held && nothing_comes && survey.healthy == survey.matching {
-            texts.push(events::stuck(self.service));
+            texts.push(events::stuck(self.service).into());
         }
     }
 
-    fn advance(&mut self, survey: &Survey, end: End, texts: Vec<String>) {
+    fn advance(&mut self, survey: &Survey, end: End, texts: Vec<NewEvent>) {
         let service = self.service;
         let is_done = self.plan.is_quiet()
             && survey.settled == survey.matching
@@ -325,7 +327,7 @@ impl<'a> Round<'a> {
         advance.ended = service.deployments.iter().filter(is_over).map(|deployment| deployment.id).collect();
         if is_reached && self.primary.rollout != Rollout::Completed {
             advance.rollouts.push(completed(self.primary.id));
-            advance.events.push(events::completed(service, self.primary.id));
+            advance.events.push(events::completed(service, self.primary.id).into());
         }
         if is_reached && !service.steady {
             advance.events.push(events::steady(service));
@@ -334,7 +336,7 @@ impl<'a> Round<'a> {
             advance.steps.push(step);
         }
         advance.desired_count = Some(survey.matching).filter(|count| *count != service.desired_count);
-        let is_new = |text: &String| events::is_new(service, self.primary, self.now, text);
+        let is_new = |event: &NewEvent| events::is_new(service, self.primary, self.now, event.message());
         advance.events.extend(texts.into_iter().filter(is_new));
         let is_nothing = advance.rollouts.is_empty()
             && advance.ended.is_empty()

@@ -8,13 +8,13 @@ use crate::ecs::capacity_provider::WAIT;
 use crate::ecs::plan::placement::gist;
 use crate::ecs::service::rollout::TaskFailure;
 use crate::ecs::service::shifting::ALL;
-use crate::ecs::service::{Deployment, Service};
+use crate::ecs::service::{Deployment, NewEvent, Service, ServiceAction};
 
 /// An event that still holds is recorded again after this long. Source: ECS developer guide, service event messages.
 const REPEATED_AFTER: Duration = Duration::from_secs(6 * 3600);
 
-pub(super) fn steady(service: &Service) -> String {
-    format!("(service {}) has reached a steady state.", service.key.name)
+pub(super) fn steady(service: &Service) -> NewEvent {
+    ServiceAction::SteadyState.with(format!("(service {}) has reached a steady state.", service.key.name))
 }
 
 pub(super) fn completed(service: &Service, deployment: DeploymentId) -> String {
@@ -29,8 +29,9 @@ pub(super) fn stuck(service: &Service) -> String {
     )
 }
 
-pub(super) fn crash_loop(service: &Service) -> String {
-    format!("(service {}) is unable to consistently start tasks successfully.", service.key.name)
+pub(super) fn crash_loop(service: &Service) -> NewEvent {
+    ServiceAction::TaskStartImpaired
+        .with(format!("(service {}) is unable to consistently start tasks successfully.", service.key.name))
 }
 
 /// What tasks in PROVISIONING wait for. `why` is one or more sentences.
@@ -38,9 +39,10 @@ pub(super) fn waiting(service: &Service, supply: &str, why: &str) -> String {
     format!("(service {}) is waiting for capacity from the {supply}. {why}", service.key.name)
 }
 
-pub(super) fn timed_out(service: &Service) -> String {
+pub(super) fn timed_out(service: &Service) -> NewEvent {
     let (name, minutes) = (&service.key.name, WAIT.as_secs() / 60);
-    format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity.")
+    ServiceAction::TaskPlacementFailure
+        .with(format!("(service {name}) has stopped tasks that waited {minutes} minutes for capacity."))
 }
 
 /// Why the circuit breaker gives a deployment up. Source: ECS, `rolloutStateReason`.
@@ -170,7 +172,7 @@ pub(super) fn is_new(service: &Service, primary: &Deployment, now: Timestamp, ev
         .events
         .iter()
         .rev()
-        .take_while(|earlier| earlier.message != resolved)
+        .take_while(|earlier| earlier.message != resolved.message())
         .take_while(|earlier| earlier.created_at >= primary.created_at)
         .take_while(|earlier| now.since(earlier.created_at) < REPEATED_AFTER);
     !recent.map(|earlier| gist(&earlier.message)).any(|earlier| earlier == said)

@@ -9,6 +9,7 @@ use super::{Round, events, push_stops};
 use crate::ecs::lease;
 use crate::ecs::placement::refusal::Reason;
 use crate::ecs::resource::fits;
+use crate::ecs::service::NewEvent;
 use crate::ecs::task::{DesiredStatus, Task};
 use crate::ecs::task_definition::TaskDefinition;
 use crate::volume;
@@ -20,7 +21,7 @@ const LOST_REASON: &str = "The container instance was lost, and the service runs
 
 impl<'a> Round<'a, '_> {
     /// Stops the tasks that must exit before others start. Returns whether any of them may still be running.
-    pub(super) fn awaits_predecessors(&mut self, census: &Census<'a>, texts: &mut Vec<String>) -> bool {
+    pub(super) fn awaits_predecessors(&mut self, census: &Census<'a>, texts: &mut Vec<NewEvent>) -> bool {
         let (view, service) = (self.view, self.service);
         let Some(definition) = view.task_definition(&self.primary.task_definition) else { return false };
         let writes = volume::view::claims(view, Some(service), &definition.facts)
@@ -47,7 +48,7 @@ impl<'a> Round<'a, '_> {
     }
 
     /// Whether a task on a lost instance still blocks its replacement. Without `atMostOne` its volume decides that.
-    fn awaits_lost(&mut self, task: &Task, texts: &mut Vec<String>) -> bool {
+    fn awaits_lost(&mut self, task: &Task, texts: &mut Vec<NewEvent>) -> bool {
         let service = self.service;
         if !service.settings.at_most_one {
             return false;
@@ -57,7 +58,7 @@ impl<'a> Round<'a, '_> {
             texts.push(format!(
                 "(service {name}) is waiting for lost (container-instance {host}) to return or be deregistered: (task {id}) \
                  started before atMostOne was set."
-            ));
+            ).into());
             return true;
         }
         let Some(stop) = &task.stop else {
@@ -72,7 +73,7 @@ impl<'a> Round<'a, '_> {
         self.plan.wake_at(fenced_at);
         texts.push(format!(
             "(service {name}) is waiting for the lease of lost (container-instance {host}) to expire before it replaces (task {id})."
-        ));
+        ).into());
         true
     }
 
@@ -80,7 +81,7 @@ impl<'a> Round<'a, '_> {
         &mut self,
         census: &Census<'a>,
         definition: &TaskDefinition,
-        texts: &mut Vec<String>,
+        texts: &mut Vec<NewEvent>,
     ) {
         let desired = usize::try_from(self.service.desired_count).unwrap_or(usize::MAX);
         let is_outgoing =
@@ -105,7 +106,7 @@ impl<'a> Round<'a, '_> {
         &mut self,
         census: &Census<'a>,
         definition: &TaskDefinition,
-        texts: &mut Vec<String>,
+        texts: &mut Vec<NewEvent>,
     ) -> bool {
         let (facts, launching) = (&definition.facts, self.launching());
         let (view, needs, leaving) = (self.view, facts.requirements(), census.not_staying());

@@ -18,6 +18,7 @@ use crate::ecs::limits::QUEUED_TASKS;
 use crate::ecs::placement::PlacementRules;
 use crate::ecs::plan::gpu;
 use crate::ecs::plan::placement::{Counted, Placer, Refusals, Request};
+use crate::ecs::service::{NewEvent, ServiceAction};
 use crate::ecs::task::{StopCode, Task};
 use crate::ecs::task_definition::{Facts, TaskDefinition};
 use crate::ecs::view::capacity_provider::{Supply, is_pinned, strategy_hint};
@@ -83,7 +84,7 @@ impl<'a> Round<'a, '_> {
         census: &Census<'a>,
         definition: &TaskDefinition,
         count: u32,
-        texts: &mut Vec<String>,
+        texts: &mut Vec<NewEvent>,
     ) -> Shortfall {
         let (launching, leaving) = (self.launching(), census.not_staying());
         let needs = definition.facts.requirements();
@@ -151,7 +152,7 @@ impl<'a> Round<'a, '_> {
         refusals: Refusals,
         facts: &Facts,
         shortfall: &mut Shortfall,
-        texts: &mut Vec<String>,
+        texts: &mut Vec<NewEvent>,
     ) {
         let (view, service, cluster) = (self.view, self.service, &self.service.key.cluster);
         let launching = self.launching();
@@ -170,11 +171,16 @@ impl<'a> Round<'a, '_> {
             shortfall.queued += new.len();
             shortfall.is_growing |= supply.can_grow(view, cluster);
             self.push_starts(new);
-            texts.push(events::waiting(service, &supply.name(), &format!("{}{obstacle}", refusals.cause())));
+            texts.push(
+                events::waiting(service, &supply.name(), &format!("{}{obstacle}", refusals.cause())).into(),
+            );
         } else {
             let hint = strategy_hint(view, cluster).filter(|_| pool.is_none() && !launching.is_fargate);
             let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
-            texts.push(format!("{}{hint}", refusals.event(service.key.name.as_str())));
+            texts.push(
+                ServiceAction::TaskPlacementFailure
+                    .with(format!("{}{hint}", refusals.event(service.key.name.as_str()))),
+            );
         }
         self.plan.wake_at(self.now.plus(PLACEMENT_RETRY));
         self.plan.notes.push(refusals.summary());
@@ -211,7 +217,7 @@ impl<'a> Round<'a, '_> {
     }
 
     /// Stops the waiting tasks whose deadline has passed. Each counts as a task that failed to start.
-    fn expire(&mut self, waiting: &[&Task], reason: &str, texts: &mut Vec<String>) {
+    fn expire(&mut self, waiting: &[&Task], reason: &str, texts: &mut Vec<NewEvent>) {
         let mut overdue = Vec::new();
         for task in waiting {
             match task.scheduling.queue.and_then(|queue| queue.deadline) {

@@ -115,7 +115,7 @@ impl Round<'_, '_> {
             Verdict::Ignored(alarm) => {
                 let text = events::alarms_ignored(self.service, self.target.id, &alarm);
                 if events::is_new(self.service, self.target, self.now, &text) {
-                    let advance = AdvanceService { events: vec![text], ..advance(self.service) };
+                    let advance = AdvanceService { events: vec![text.into()], ..advance(self.service) };
                     self.plan.commands.push(Command::AdvanceService(advance));
                     return true;
                 }
@@ -154,7 +154,7 @@ impl Round<'_, '_> {
         let Some(reason) = reason else { return false };
         let mut advance = AdvanceService { steady: false, ..advance(service) };
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(&reason)));
-        advance.events.push(events::rollback_failed(service, target.id, &reason));
+        advance.events.push(events::rollback_failed(service, target.id, &reason).into());
         let status = ServiceDeploymentStatus::RollbackFailed;
         advance.steps.push(RolloutStep::End { status, reason });
         self.plan.commands.push(Command::AdvanceService(advance));
@@ -239,9 +239,11 @@ impl Round<'_, '_> {
         let (service, target) = (self.service, self.target);
         let mut advance = AdvanceService { steady: false, ..advance(service) };
         advance.rollouts.push((target.id, Rollout::Failed, events::rollout_reason(reason)));
-        advance.events.push(events::failed(service, target.id, reason));
+        advance.events.push(events::failed(service, target.id, reason).into());
         let first = self.record().and_then(|record| record.first_failure.clone());
-        advance.events.extend(first.map(|failure| events::first_failure(service, target.id, &failure)));
+        advance
+            .events
+            .extend(first.map(|failure| events::first_failure(service, target.id, &failure).into()));
         let said = self.record().and_then(|record| record.first_failure.as_ref());
         let said =
             said.map_or_else(|| reason.to_owned(), |failure| format!("{reason} First: {}", failure.reason));
@@ -251,7 +253,7 @@ impl Round<'_, '_> {
         match good.as_ref().filter(|good| is_there(good)) {
             Some(good) => {
                 let text = events::rolling_back_reason(reason, good.id);
-                advance.events.push(events::rolling_back(service, good.id));
+                advance.events.push(events::rolling_back(service, good.id).into());
                 advance.steps.push(RolloutStep::Say(said));
                 advance.steps.push(RolloutStep::RollBack { to: good.id, reason: text });
                 self.give_back(good.id, advance);

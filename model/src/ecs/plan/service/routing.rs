@@ -62,7 +62,7 @@ impl Round<'_, '_> {
             let event = format!(
                 "(service {name}) moved {moved} listener rules to (target-group {group}), which has its tasks."
             );
-            self.together(weights, AdvanceService { events: vec![event], ..advance(service) });
+            self.together(weights, AdvanceService { events: vec![event.into()], ..advance(service) });
             return true;
         }
         false

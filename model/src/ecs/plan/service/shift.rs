@@ -294,7 +294,7 @@ impl Round<'_, '_> {
                 events::weights_changed(self.service, self.target.id, &rule, record.shift.share, found);
             let is_new = events::is_new(self.service, self.target, self.now, &text);
             if is_new {
-                let advance = AdvanceService { events: vec![text], ..advance(self.service) };
+                let advance = AdvanceService { events: vec![text.into()], ..advance(self.service) };
                 self.plan.commands.push(Command::AdvanceService(advance));
             }
             return is_new;

@@ -7,7 +7,7 @@ use crate::core::id::{DeploymentId, Ids, TaskId};
 use crate::core::time::Timestamp;
 use crate::ecs::command::{AdvanceService, ChangeTaskSets, TaskSetChange};
 use crate::ecs::service::task_set::{TaskSet, TaskSetStatus};
-use crate::ecs::service::{DeploymentBounds, DeploymentStatus, Service};
+use crate::ecs::service::{DeploymentBounds, DeploymentStatus, NewEvent, Service};
 use crate::ecs::task::DesiredStatus;
 use crate::ecs::view::launch;
 use crate::state::State;
@@ -107,8 +107,8 @@ impl Round<'_, '_> {
             return false;
         }
         let (texts, steps, _) = self.fill(&census);
-        let is_new = |text: &String| events::is_new(self.service, self.primary, self.now, text);
-        let events: Vec<String> = texts.into_iter().filter(is_new).collect();
+        let is_new = |event: &NewEvent| events::is_new(self.service, self.primary, self.now, event.message());
+        let events: Vec<NewEvent> = texts.into_iter().filter(is_new).collect();
         let is_stable = self.plan.is_quiet() && census.is_all_well(self.service.desired_count);
         if !(events.is_empty() && steps.is_empty()) {
             let advance = AdvanceService { events, steps, ..super::advance(self.service) };

@@ -1,0 +1,103 @@
+//! The events of a service, as planners propose them and as the state stores them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::id::Revision;
+use crate::core::time::Timestamp;
+
+/// The feature level from which the log has [`NewEvent::Action`].
+pub const ACTION_LEVEL: u32 = 18;
+
+/// A recorded event of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceEvent {
+    /// The revision that recorded it, and its position among the events of that revision.
+    pub id: (Revision, u32),
+    /// When it was recorded.
+    pub created_at: Timestamp,
+    /// ECS's text.
+    pub message: String,
+    /// Set if the event is also a service action, and was recorded at [`ACTION_LEVEL`] or later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub action: Option<ServiceAction>,
+}
+
+/// An event that a planner proposes. It has no tag, because older log entries have only the text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NewEvent {
+    /// An event that only `DescribeServices` shows.
+    Text(String),
+    /// An event that EventBridge also delivers, as an "ECS Service Action".
+    Action {
+        /// Decides the `eventName`.
+        action: ServiceAction,
+        /// ECS's text.
+        message: String,
+    },
+}
+
+/// The kinds of "ECS Service Action" events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceAction {
+    /// The service has its desired count of healthy tasks, and one deployment.
+    SteadyState,
+    /// Tasks keep failing to start.
+    TaskStartImpaired,
+    /// A task fits on no instance, or has waited too long for capacity.
+    TaskPlacementFailure,
+}
+
+// === impl NewEvent ===
+
+impl NewEvent {
+    /// The text that `DescribeServices` shows.
+    pub fn message(&self) -> &str {
+        let (Self::Text(message) | Self::Action { message, .. }) = self;
+        message
+    }
+
+    /// `None` for a plain text.
+    pub fn action(&self) -> Option<ServiceAction> {
+        match self {
+            Self::Text(_) => None,
+            Self::Action { action, .. } => Some(*action),
+        }
+    }
+}
+
+impl From<String> for NewEvent {
+    fn from(message: String) -> Self {
+        Self::Text(message)
+    }
+}
+
+// === impl ServiceAction ===
+
+impl ServiceAction {
+    /// An event of this kind.
+    pub fn with(self, message: String) -> NewEvent {
+        NewEvent::Action { action: self, message }
+    }
+
+    /// The `eventName` in EventBridge.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::SteadyState => "SERVICE_STEADY_STATE",
+            Self::TaskStartImpaired => "SERVICE_TASK_START_IMPAIRED",
+            Self::TaskPlacementFailure => "SERVICE_TASK_PLACEMENT_FAILURE",
+        }
+    }
+
+    /// The kind of an event that was logged below [`ACTION_LEVEL`]. Old entries depend on these texts, so they never change.
+    pub(crate) fn of_old_text(message: &str) -> Option<Self> {
+        let (_, text) = message.split_once(") ")?;
+        let prefixes = [
+            ("has reached a steady state", Self::SteadyState),
+            ("is unable to consistently start tasks", Self::TaskStartImpaired),
+            ("was unable to place a task", Self::TaskPlacementFailure),
+            ("has stopped tasks that waited", Self::TaskPlacementFailure),
+        ];
+        prefixes.into_iter().find_map(|(prefix, action)| text.starts_with(prefix).then_some(action))
+    }
+}
