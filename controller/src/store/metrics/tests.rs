@@ -187,3 +187,18 @@ fn what_came_by_remote_write_is_not_exported_again() {
     let exported: Vec<_> = store.latest(NOW, NOW + 1).into_iter().map(|(key, _)| key.metric.name).collect();
     assert_eq!(exported, ["orders"]);
 }
+
+#[tokio::test]
+async fn a_read_warns_while_older_data_points_are_being_copied() {
+    use tower::ServiceExt as _;
+
+    let store = MetricStore::open(None);
+    let reader = store.clone();
+    let router = axum::Router::new().fallback(async move || drop(reader.of("us-east-1")));
+    let router = crate::warning::report(router.into()).into_axum_router();
+    for is_copying in [true, false] {
+        store.0.head.lock().is_copying = is_copying;
+        let response = router.clone().oneshot(http::Request::new(axum::body::Body::empty())).await.unwrap();
+        assert_eq!(response.headers().contains_key("berth-warning"), is_copying);
+    }
+}

@@ -2,6 +2,7 @@
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use berth_proto::elb::v2 as pb;
 use berth_proto::traffic::v1 as wire;
@@ -110,8 +111,7 @@ fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
     let arn = group.arn(view.scope());
     let is_of_hosts = group.spec.target_type() == "instance";
     let mut all = Vec::new();
-    let is_member = |service: &Service| group.is_classic() || service.may_be_in(&arn);
-    for service in view.services().filter(|service| service.is_balanced() && is_member(service)) {
+    for service in candidate_services(group, view) {
         for task in view.tasks_of(&service.key).filter(|task| task.is_running() || task.is_held()) {
             let host = view.instance(task.instance);
             let host_name = || {
@@ -138,6 +138,15 @@ fn known<'a>(group: &TargetGroup, view: &'a State) -> Vec<Known<'a>> {
         is_leaving: false,
     }));
     all
+}
+
+/// The services whose tasks may be in `group`. Skipping the others keeps the cost of a call independent of the number of tasks.
+pub(crate) fn candidate_services<'a>(
+    group: &TargetGroup,
+    view: &'a State,
+) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
+    let (arn, is_classic) = (group.arn(view.scope()), group.is_classic());
+    view.services().filter(move |service| service.is_balanced() && (is_classic || service.may_be_in(&arn)))
 }
 
 /// Who was taken out by hand, at an address where a proxy still has requests.

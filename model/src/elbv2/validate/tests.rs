@@ -159,6 +159,25 @@ fn a_task_stays_behind_the_load_balancers_of_its_revision() {
 }
 
 #[test]
+fn target_health_reads_only_the_services_of_its_group() {
+    let mut world = World::new();
+    vpc(&mut world);
+    let group = balanced(&mut world);
+    create(&mut world, &json!({"targetGroupArn": group, "containerName": "web", "containerPort": 8080}))
+        .unwrap();
+    let other = pb::CreateTargetGroupRequest {
+        name: Some("other".into()),
+        protocol: Some("HTTP".into()),
+        port: Some(80),
+        ..Default::default()
+    };
+    make(&mut world, |state, admission| validate::target_group::create(&other, state, admission));
+    let count = |group| validate::target::candidate_services(group, &world.state).count();
+    let counts: Vec<_> = world.state.elb().groups().map(|it| (it.name.as_str(), count(it))).collect();
+    assert_eq!(counts, [("other", 0), ("web", 1)]);
+}
+
+#[test]
 fn a_task_is_behind_the_load_balancers_of_its_task_set() {
     let mut world = World::new();
     let key = vpc(&mut world);
