@@ -16,6 +16,7 @@ use crate::backup;
 use crate::region::Chosen;
 
 mod access;
+mod blob_sweep;
 mod conduit;
 pub(super) mod definition;
 mod events;

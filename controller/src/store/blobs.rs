@@ -49,6 +49,7 @@ use metrics::Metrics;
 use peers::Peers;
 use read::Reach;
 pub use service::Service;
+pub(crate) use sweep::BucketSweeper;
 pub use upload::{ParseUploadIdError, UploadId};
 
 /// The content of a blob, or a part of it.

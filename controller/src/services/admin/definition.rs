@@ -4,6 +4,7 @@ use berth_proto::admin::v1 as pb;
 
 use super::reconcile;
 use crate::api::scope::request_scope;
+use crate::job;
 use crate::services::definition::{Definition, routes};
 
 pub(crate) static SERVICE: Definition = Definition {
@@ -13,7 +14,7 @@ pub(crate) static SERVICE: Definition = Definition {
     routes: routes![pb::access_server::AccessServer, pb::admin_server::AdminServer],
     permissions: super::permissions::declare,
     reconcilers: &[reconcile::start_reaper],
-    jobs: &[],
+    jobs: &[job::start::<super::blob_sweep::BlobSweep>],
 };
 
 request_scope! {

@@ -124,6 +124,7 @@ impl Bucket {
     pub(super) async fn list(&self) -> Result<Listing, Error> {
         let (mut listing, mut objects) = (Listing::default(), self.client.list(Some(&self.root)));
         while let Some(found) = objects.try_next().await.map_err(unavailable)? {
+            berth_process::reconcile::progress();
             if let Some((digest, object)) = self.parse(&found) {
                 listing.blobs.entry(digest).or_default().push(object);
             } else if let [directory, epoch] = &self.below_root(&found.location)[..]

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use berth_model::blob::view::referenced;
 use berth_model::core::digest::Digest;
+use berth_model::state::View;
+use berth_process::reconcile::progress;
 use object_store::path::Path;
 use tracing::{info, warn};
 
@@ -17,7 +19,7 @@ use super::bucket::{Bucket, Listing, Object, newest};
 use super::disk::Disk;
 use super::limits::RESTORE_HOLD;
 use super::metrics::signed;
-use super::{Error, Store, Stored, blocking, epoch_ms};
+use super::{Blobs, Error, Store, Stored, blocking, epoch_ms};
 use crate::raft::Consensus;
 
 /// What one sweep decides by.
@@ -39,33 +41,24 @@ pub(super) struct Sweeper {
     surplus: BTreeSet<Path>,
 }
 
-/// Sweeps until it is dropped.
+/// Sweeps the bucket during one term of the leader. Dropping it resets the metrics that only the leader reports.
+pub(crate) struct BucketSweeper {
+    store: Arc<Store>,
+    sweeper: Sweeper,
+}
+
+/// Sweeps this controller's disk until it is dropped.
 pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus) {
     let (mut sweeper, mut is_failing) = (Sweeper::default(), false);
     loop {
         tokio::time::sleep(store.settings.sweep_every).await;
-        let leads = consensus.leadership().borrow().is_leader;
-        let bucket = store.bucket.as_ref().filter(|_| leads);
-        if store.bucket.is_some() && !leads {
-            sweeper.surplus.clear();
-            store.metrics.bucket_bytes.set(0);
-            store.metrics.missing.set(0);
-        }
-        if disk.is_empty() && bucket.is_none() {
+        if disk.is_empty() {
             continue;
         }
         let now_ms = consensus.expiry_clock().unix_ms();
         let Ok(view) = consensus.linearize().await else { continue };
-        if view.cluster_id().is_empty() {
-            continue;
-        }
-        let epoch_ms = epoch_ms(&view);
-        let Ok(referenced) = blocking(move || Ok(Arc::new(referenced(&view)))).await else { continue };
-        let basis = Basis { now_ms, grace: store.settings.grace, epoch_ms, referenced };
-        let mut swept = sweeper.sweep_disk(&store, &disk, &basis).await;
-        if let Some(bucket) = bucket {
-            swept = swept.and(sweeper.sweep_bucket(&store, bucket, &basis).await);
-        }
+        let Some(basis) = Basis::of(&store, now_ms, view).await else { continue };
+        let swept = sweeper.sweep_disk(&store, &disk, &basis).await;
         if let Some(error) = swept.as_ref().err().filter(|_| !is_failing) {
             warn!(%error, "cannot sweep unreferenced blobs");
         }
@@ -73,9 +66,47 @@ pub(super) async fn run(store: Arc<Store>, disk: Arc<Disk>, consensus: Consensus
     }
 }
 
+// === impl BucketSweeper ===
+
+impl Blobs {
+    /// The sweeper of the bucket and the time between two sweeps. `None` if blobs are stored on the disks.
+    pub(crate) fn bucket_sweeper(&self) -> Option<(BucketSweeper, Duration)> {
+        self.0.bucket.as_ref()?;
+        let sweeper = BucketSweeper { store: Arc::clone(&self.0), sweeper: Sweeper::default() };
+        Some((sweeper, self.0.settings.sweep_every))
+    }
+}
+
+impl BucketSweeper {
+    /// Sweeps once. `now_ms` is expiry time, and must have been read before the linearized `view`.
+    pub(crate) async fn sweep(&mut self, now_ms: i64, view: View) -> Result<(), Error> {
+        match (&self.store.bucket, Basis::of(&self.store, now_ms, view).await) {
+            (Some(bucket), Some(basis)) => self.sweeper.sweep_bucket(&self.store, bucket, &basis).await,
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for BucketSweeper {
+    fn drop(&mut self) {
+        self.store.metrics.bucket_bytes.set(0);
+        self.store.metrics.missing.set(0);
+    }
+}
+
 // === impl Basis ===
 
 impl Basis {
+    /// `None` before the installation is bootstrapped, when every blob would look unreferenced.
+    async fn of(store: &Store, now_ms: i64, view: View) -> Option<Self> {
+        if view.cluster_id().is_empty() {
+            return None;
+        }
+        let epoch_ms = epoch_ms(&view);
+        let referenced = blocking(move || Ok(Arc::new(referenced(&view)))).await.ok()?;
+        Some(Self { now_ms, grace: store.settings.grace, epoch_ms, referenced })
+    }
+
     /// Whether an unreferenced file that was last committed at this time may be deleted.
     pub(super) fn is_expired(&self, committed_ms: i64) -> bool {
         let is_held = committed_ms < self.epoch_ms && !self.has_passed(RESTORE_HOLD, self.epoch_ms);
@@ -173,6 +204,7 @@ impl Sweeper {
         for key in &due {
             bucket.delete(key).await?;
             store.metrics.swept.inc();
+            progress();
         }
         if !due.is_empty() {
             info!(blobs = due.len(), "deleted unreferenced blobs from the bucket");

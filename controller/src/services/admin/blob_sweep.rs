@@ -1,0 +1,65 @@
+//! The job that deletes unreferenced images and objects from the bucket of `--blob-store`.
+
+use std::time::Duration;
+
+use berth_model::core::time::Timestamp;
+use berth_model::state::View;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::job::{Everything, Job, Outcome, Settings, Worker};
+use crate::store::blobs::BucketSweeper;
+
+/// How late a sweep may start.
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
+
+pub(super) struct BlobSweep {
+    job: Job,
+    /// `None` without a bucket.
+    sweeper: Option<Mutex<BucketSweeper>>,
+    period: Duration,
+    /// When the last sweep succeeded, or the term began. Only two sweeps that are a period apart may delete a blob.
+    swept_at: parking_lot::Mutex<Instant>,
+}
+
+// === impl BlobSweep ===
+
+impl Worker for BlobSweep {
+    type Key = Everything;
+
+    fn new(job: &Job) -> Self {
+        let (sweeper, period) = job.handlers.shared().parts.blobs.bucket_sweeper().unzip();
+        let (sweeper, period) = (sweeper.map(Mutex::new), period.unwrap_or(CHECK_PERIOD * 4));
+        Self { job: job.clone(), sweeper, period, swept_at: Instant::now().into() }
+    }
+
+    fn settings(&self) -> Settings {
+        let settings = Settings::new("blob-sweep", CHECK_PERIOD.min(self.period / 4));
+        Settings { backoff: (self.period, self.period), ..settings }
+    }
+
+    fn keys(&self, _: &View, _: Timestamp) -> Vec<Everything> {
+        self.due().iter().map(|_| Everything).collect()
+    }
+
+    async fn round(&self, _: Everything, _: Timestamp) -> Outcome {
+        let Some(sweeper) = self.due() else { return Outcome::quiescent("swept the bucket") };
+        let now_ms = self.job.proposer.expiry_time().unix_ms();
+        let view = match self.job.handlers.shared().installation().await {
+            Ok(view) => view,
+            Err(error) => return Outcome::failed(error),
+        };
+        if let Err(error) = sweeper.lock().await.sweep(now_ms, view).await {
+            tracing::warn!(%error, "cannot sweep unreferenced blobs");
+            return Outcome::failed(error);
+        }
+        *self.swept_at.lock() = Instant::now();
+        Outcome::quiescent("swept the bucket")
+    }
+}
+
+impl BlobSweep {
+    fn due(&self) -> Option<&Mutex<BucketSweeper>> {
+        self.sweeper.as_ref().filter(|_| self.swept_at.lock().elapsed() >= self.period)
+    }
+}
