@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use berth_model::core::messagepack::Malformed;
-use berth_process::token;
+use berth_process::clock::Clock;
 use berth_proto::admin::v1::{
     ListControllersRequest, ListControllersResponse, ListReconcilersRequest, ListReconcilersResponse,
     RemoveControllerRequest, RemoveControllerResponse,
@@ -48,6 +48,8 @@ use crate::limits::{FORWARD_COMMANDS, PEER_MESSAGE_BYTES, PROPOSAL_BYTES};
 use crate::line::{self, Line};
 use crate::samples::News;
 
+mod authentication;
+
 /// The `Peers` service.
 pub struct PeerService {
     consensus: Consensus,
@@ -76,7 +78,12 @@ impl PeerService {
 
     /// The message of a request from a controller to this one.
     fn open<T>(&self, request: Request<T>) -> Result<T, Status> {
-        self.authenticate(&request)?;
+        self.open_at(request, &[self.consensus.clock()])
+    }
+
+    /// Like [`Self::open`], but the token only has to be valid by one of `clocks`.
+    fn open_at<T>(&self, request: Request<T>, clocks: &[&Clock]) -> Result<T, Status> {
+        self.authenticate(&request, clocks)?;
         if let Some(meant) = request.metadata().get(FOR)
             && meant.as_bytes() != self.consensus.id().to_string().as_bytes()
         {
@@ -93,16 +100,6 @@ impl PeerService {
         leads
             .then_some(message)
             .ok_or_else(|| Status::unavailable("this controller is not a leader with a quorum"))
-    }
-
-    fn authenticate<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let token = token::bearer(request.metadata()).map_err(|error| unauthenticated(&error))?;
-        let id = token::access_key_id(token).map_err(|error| unauthenticated(&error))?;
-        let accepted = self.keyring.iter().flat_map(|keyring| keyring.identity().accepted());
-        let mut keys = accepted.map(|keys| &keys.peer_key).chain([self.consensus.peer_key()]);
-        let key = keys.find(|key| key.access_key_id == id).ok_or(token::Error::Signature);
-        let verified = key.and_then(|key| self.consensus.verify_peer(token, &key.secret_access_key));
-        verified.map_err(|error| unauthenticated(&error))
     }
 
     async fn submit(&self, envelope: Bytes, term: Option<u64>) -> Answer {
@@ -277,7 +274,9 @@ impl Peers for PeerService {
     }
 
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        let message = self.open(request)?;
+        // Greetings decide whether a clock jump is right, so the jumped time is accepted here. No other call may accept it:
+        // a controller that started with the same wrong time could then vote, and write that time to the log.
+        let message = self.open_at(request, &[self.consensus.clock(), self.consensus.bounded().host()])?;
         Ok(Response::new(self.consensus.greeted(&message)))
     }
 
@@ -488,8 +487,4 @@ fn malformed(error: &Malformed) -> Status {
 fn not_proposed(mut status: Status) -> Status {
     status.metadata_mut().insert(NOT_PROPOSED, "1".parse().expect("a digit is ASCII"));
     status
-}
-
-fn unauthenticated(error: &token::Error) -> Status {
-    Status::unauthenticated(error.to_string())
 }

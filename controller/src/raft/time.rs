@@ -10,7 +10,6 @@ use std::{fs, io};
 
 use berth_process::clock::Clock;
 use berth_process::clock::bounded::{Expiry, STEP_MS};
-use berth_process::token;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -38,12 +37,6 @@ impl Consensus {
     /// Accepts the host's clock as it is.
     pub(crate) fn follow_host_clock(&self) {
         self.bounded().follow();
-    }
-
-    /// Verifies the token of a controller. While the host's clock has jumped, either time may be the right one.
-    pub(super) fn verify_peer(&self, token: &str, secret: &str) -> Result<(), token::Error> {
-        let verify = |clock: &Clock| token::verify(token, secret, clock.unix_ms()).map(drop);
-        verify(self.clock()).or_else(|_| verify(self.bounded().host()))
     }
 
     /// Watches for jumps until it is dropped. The tokens of `witnesses` are signed by the host's clock.

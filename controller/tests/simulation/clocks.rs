@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
+use tokio::time::sleep;
 
-use crate::api::items;
+use crate::api::{items, unix_ms};
 use crate::workload::Workload;
 use crate::world::{scenario, until};
 
@@ -44,5 +45,37 @@ fn a_stack_continues_while_the_leaders_clock_is_weeks_ahead() {
         })
         .await;
         assert_eq!(status, r#""CREATE_COMPLETE""#);
+    });
+}
+
+#[test]
+fn a_controller_that_started_with_a_wrong_clock_cannot_move_cluster_time() {
+    const MONTH_S: i64 = 30 * 24 * 3_600;
+    scenario(3, async |world| {
+        let (api, leader) = (world.api(), world.leader().await);
+        let (restarted, third) = ((leader + 1) % 3, (leader + 2) % 3);
+        world.crash(restarted);
+        world.step_clock(restarted, MONTH_S);
+        world.restart(restarted);
+        world.partition(restarted, third);
+        sleep(Duration::from_secs(2)).await;
+        // Its host's clock is corrected, which nobody can confirm. The leader's jumps to the time that it started with.
+        world.step_clock(leader, MONTH_S);
+        for _ in 0..5 {
+            sleep(Duration::from_secs(1)).await;
+            api.at(restarted)
+                .attempt(
+                    "ssm.PutParameter",
+                    json!({"name": "during", "value": "1", "type": "String", "overwrite": true}),
+                )
+                .await;
+        }
+        world.heal();
+        api.must("ssm.PutParameter", json!({"name": "after", "value": "1", "type": "String"})).await;
+        let read = api.must("ssm.GetParameter", json!({"name": "after"})).await;
+        assert!(
+            unix_ms(&read["parameter"]["last_modified_date"]).abs_diff(world.now_ms()) < 60_000,
+            "{read}"
+        );
     });
 }
