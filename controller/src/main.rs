@@ -66,6 +66,7 @@ async fn serve(config: &Config, threads: Threads) -> anyhow::Result<ExitCode> {
         connector: Connector::tcp(Some(identity.trusted_ca_pem())),
         certificate: Some(certificate),
         web: None,
+        drivers: None,
         before_round: None,
         storage: Storage::Directory(config.data_dir.clone()),
         clock: Clock::system(),

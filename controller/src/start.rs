@@ -67,6 +67,8 @@ pub struct Environment<L> {
     pub storage: Storage,
     /// Carries requests to outside servers. `None` is the network.
     pub web: Option<Arc<dyn web::Transport>>,
+    /// Replaces the machine drivers of `--drivers` in a simulation.
+    pub drivers: Option<berth_driver::Drivers>,
     /// Only a simulation sets it.
     pub before_round: Option<BeforeRound>,
     /// The wall clock.
@@ -160,6 +162,7 @@ pub async fn run<L: Listen>(
         certificate,
         storage,
         web,
+        drivers,
         before_round,
         clock,
         entropy,
@@ -252,7 +255,7 @@ pub async fn run<L: Listen>(
                 Ok::<(), std::convert::Infallible>(())
             });
         }
-        parts.start(&consensus, before_round, &threads, &shutdown);
+        parts.start(&consensus, (before_round, drivers), &threads, &shutdown);
         if !shutdown.token().is_cancelled() {
             signal.await;
         }

@@ -12,7 +12,8 @@ use crate::contract::{Create, Description, Error, Machine, State};
 
 /// The calls of the contract.
 #[async_trait]
-pub(crate) trait Backend: Send + Sync {
+pub trait Backend: Send + Sync {
+    /// The shapes, images and features that the driver offers.
     async fn describe(&self) -> Result<Description, Error>;
 
     /// Idempotent by token, also if calls overlap or an earlier one was interrupted.

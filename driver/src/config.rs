@@ -53,6 +53,19 @@ impl Drivers {
         Self::parse(&text, &base).map_err(|problem| ConfigError::Invalid { path: file.to_owned(), problem })
     }
 
+    /// Drivers that run in this process, for simulations. The first is the default.
+    pub fn in_process(backends: BTreeMap<String, Arc<dyn Backend>>) -> Self {
+        let driver = |(position, (name, backend))| Driver {
+            name,
+            kind: "in-process",
+            is_default: position == 0,
+            instance_types: BTreeMap::new(),
+            timeouts: BTreeMap::new(),
+            backend,
+        };
+        Self(backends.into_iter().enumerate().map(driver).collect())
+    }
+
     /// All drivers, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = &Driver> {
         self.0.iter()

@@ -20,6 +20,7 @@ mod shape;
 mod ssh;
 mod validate;
 
+pub use backend::Backend;
 pub use config::{ConfigError, Drivers};
 pub use contract::{
     CLUSTER_TAG, Code, Create, Description, Error, Join, Machine, Notice, Shape, State, feature,

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::overlap::{self, Syncing};
 use super::snapshot_store::InMemory;
-use super::{ControllerId, Entry, LogId, StorageError, TypeConfig, Vote};
+use super::{ControllerId, Entry, LogId, Proposal, StorageError, TypeConfig, Vote};
 
 /// What one simulated controller keeps. Clones are the same disk.
 #[derive(Clone, Default)]
@@ -73,6 +73,17 @@ impl MemoryDisk {
         let (last, committed) = log.synced;
         log.entries.retain(|index, _| Some(*index) <= last);
         log.committed = committed;
+    }
+
+    /// Changes the commands in the log without a trace, so that a replay gives another state. Its controller must have been stopped.
+    pub fn tamper(&self, change: impl Fn(&mut [u8])) {
+        for entry in self.log.lock().entries.values_mut() {
+            if let EntryPayload::Normal(proposal) = &mut entry.payload {
+                let mut envelopes: Vec<Vec<u8>> = proposal.envelopes().iter().map(|it| it.to_vec()).collect();
+                envelopes.iter_mut().for_each(|envelope| change(envelope));
+                *proposal = Proposal::new(envelopes.into_iter().map(Into::into).collect::<Vec<_>>());
+            }
+        }
     }
 
     /// Adds entries, and returns their sync.

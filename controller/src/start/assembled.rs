@@ -252,7 +252,7 @@ impl Assembled {
     pub(super) fn start(
         self,
         consensus: &Consensus,
-        before_round: Option<BeforeRound>,
+        (before_round, drivers): (Option<BeforeRound>, Option<berth_driver::Drivers>),
         threads: &Threads,
         shutdown: &Shutdown,
     ) {
@@ -303,7 +303,7 @@ impl Assembled {
         };
         let lead = leader::run(
             consensus.clone(),
-            (self.context, Job { before_round, ..self.job }),
+            (self.context, Job { before_round, drivers: drivers.unwrap_or(self.job.drivers), ..self.job }),
             begin,
             self.current,
             shutdown.clone(),

@@ -81,6 +81,19 @@ impl Agent {
         self
     }
 
+    /// Registers the capabilities that tasks with persistent volumes need.
+    pub(crate) fn with_volumes(mut self) -> Self {
+        let names = [
+            "com.amazonaws.ecs.capability.docker-remote-api.1.25",
+            "ecs.capability.docker-plugin.local",
+            "berth.capability.persistent-volumes",
+        ];
+        self.hello
+            .attributes
+            .extend(names.map(|name| ecs::Attribute { name: Some(name.to_owned()), ..Default::default() }));
+        self
+    }
+
     pub(crate) fn instance_id(&self) -> &str {
         &self.hello.container_instance_id
     }

@@ -1,5 +1,6 @@
 //! A panic or a hang in a background job affects one key.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,13 +8,20 @@ use std::time::Duration;
 use anyhow::ensure;
 use berth_process::reconcile::TIMEOUT;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::api::{Api, items};
 use crate::outside::HEALTHY;
+use crate::trace;
 use crate::workload::resources;
 use crate::world::{SECOND_REGION, World, scenario, until};
+
+mod infrastructure;
+
+/// The jobs that have one key.
+const GLOBAL_JOBS: [&str; 4] = ["metrics", "remote-write", "key-rotation", "blob-sweep"];
 
 /// The jobs for which [`create_work`] creates a key in a region.
 const JOBS: [&str; 7] =
@@ -23,22 +31,25 @@ const JOBS: [&str; 7] =
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static IS_REPAIRED: AtomicBool = AtomicBool::new(false);
 
+/// The jobs that have started a round without a fault, each with whether its key is one that the fault is planted in.
+static STARTED: Mutex<BTreeSet<(&str, bool)>> = Mutex::new(BTreeSet::new());
+
 #[derive(Clone, Copy)]
 enum Fault {
     Panic,
     Hang,
 }
 
-/// Whether a controller may log that it has quarantined a key.
-pub(crate) fn is_planted() -> bool {
-    FAULT.get().is_some()
-}
-
-/// Makes the rounds of the second region fail, and those of the `metrics` job, which has one key for all regions.
+/// Makes the rounds of the second region fail, and those of the jobs that have one key for all regions.
 pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static, ()> {
-    let is_faulty =
-        (key.starts_with(SECOND_REGION) || job == "metrics") && !IS_REPAIRED.load(Ordering::Relaxed);
-    let fault = FAULT.get().copied().filter(|_| is_faulty);
+    let is_target =
+        key.starts_with(SECOND_REGION) || key == infrastructure::FAULTY_DRIVER || GLOBAL_JOBS.contains(&job);
+    // A sweep of the bucket would leave the simulated network.
+    let is_repaired = IS_REPAIRED.load(Ordering::Relaxed) && job != "blob-sweep";
+    let fault = FAULT.get().copied().filter(|_| is_target && !is_repaired);
+    if fault.is_none() {
+        STARTED.lock().insert((job, is_target));
+    }
     Box::pin(async move {
         match fault {
             None => {}
@@ -47,6 +58,11 @@ pub(crate) fn before_round(job: &'static str, key: String) -> BoxFuture<'static,
             Some(Fault::Hang) => std::future::pending().await,
         }
     })
+}
+
+fn plant(fault: Fault) {
+    trace::allow_error("quarantined");
+    FAULT.get_or_init(|| fault);
 }
 
 #[test]
@@ -62,7 +78,7 @@ fn a_hang_in_a_job_quarantines_one_key() {
 }
 
 async fn check(world: &World, fault: Fault, delay: Duration, error: &str) {
-    FAULT.get_or_init(|| fault);
+    plant(fault);
     let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
     Box::pin(create_work(&second, "second")).await;
     Box::pin(create_work(&home, "home")).await;

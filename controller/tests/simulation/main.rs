@@ -7,6 +7,7 @@
 mod agent;
 mod api;
 mod clocks;
+mod divergence;
 mod failover;
 mod isolation;
 mod jobs;

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use crate::agent::Agent;
 use crate::isolation::{run_each, seeds};
 use crate::workload::Workload;
-use crate::world::{World, simulate};
+use crate::world::{Setup, World, simulate};
 
 const DEFAULT_SEEDS: u64 = 2;
 const DAY_S: i64 = 24 * 3_600;
@@ -18,7 +18,7 @@ const CLOCK_STEPS_S: [i64; 8] = [20, 300, 7_200, 30 * DAY_S, -20, -300, -7_200, 
 #[test]
 fn the_cluster_recovers_from_random_faults() {
     run_each(seeds(DEFAULT_SEEDS), |seed| {
-        simulate(seed, 3, async |world| {
+        simulate(seed, Setup::new(3), async |world| {
             let workload = run_with_faults(&world, Duration::from_secs(30)).await;
             workload.check_recovery().await;
         });
@@ -29,7 +29,9 @@ fn the_cluster_recovers_from_random_faults() {
 fn a_seed_gives_the_same_trace_twice() {
     let seed = seeds(1).start;
     let traces = run_each([seed, seed].into_iter(), |seed| {
-        simulate(seed, 3, async |world| drop(run_with_faults(&world, Duration::from_secs(8)).await));
+        simulate(seed, Setup::new(3), async |world| {
+            drop(run_with_faults(&world, Duration::from_secs(8)).await)
+        });
     });
     assert!(traces[0].contains("FAULT") && traces[0].contains("leader epoch started"), "{}", traces[0]);
     for (first, second) in traces[0].lines().zip(traces[1].lines()) {

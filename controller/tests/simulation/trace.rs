@@ -1,6 +1,7 @@
 //! Prints the trace of a run: the log lines of all hosts, with the simulated time. An unexpected ERROR fails the run.
 
 use std::fmt::{Debug, Write as _};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
+static EXPECTED: OnceLock<&'static str> = OnceLock::new();
 static ELAPSED_MS: AtomicU64 = AtomicU64::new(0);
 
 /// turmoil runs each host in a span, whose id here is its position in `hosts` plus one.
@@ -20,6 +22,11 @@ struct Trace {
 
 pub(crate) fn start() {
     tracing::subscriber::set_global_default(Trace::default()).unwrap();
+}
+
+/// Lets controllers log errors that contain `text`, for a fault that the test has planted.
+pub(crate) fn allow_error(text: &'static str) {
+    EXPECTED.set(text).unwrap();
 }
 
 pub(crate) fn set_time(elapsed: Duration) {
@@ -59,8 +66,7 @@ impl Subscriber for Trace {
         let (ms, level) = (ELAPSED_MS.load(Ordering::Relaxed), *event.metadata().level());
         println!("{:3}.{:03} {} {level}{line}", ms / 1_000, ms % 1_000, host.trim_matches('"'));
         // A wrong clock needs a person, and the simulation makes clocks wrong.
-        let is_expected =
-            line.contains("clock") || (line.contains("quarantined") && crate::jobs::is_planted());
+        let is_expected = line.contains("clock") || EXPECTED.get().is_some_and(|text| line.contains(text));
         assert!(level != Level::ERROR || is_expected, "a controller logged an error:{line}");
     }
 

@@ -13,9 +13,10 @@ use std::time::Duration;
 use berth_controller::config::Config;
 use berth_controller::raft::{MemoryDisk, Storage};
 use berth_controller::{Environment, Threads};
+use berth_driver::Drivers;
 use berth_process::clock::{Clock, ManualClock};
 use berth_process::entropy::Entropy;
-use berth_process::identity::{AccessKey, ClusterIdentity};
+use berth_process::identity::{AccessKey, ClusterIdentity, KeyKind};
 use berth_process::net::{BoxedIo, Connector, Listen};
 use berth_process::shutdown::Shutdown;
 use berth_process::token::Signer;
@@ -37,8 +38,8 @@ pub(crate) const ACCOUNT: &str = "000000000000";
 /// Messages arrive between ticks. A shorter one makes every run more expensive.
 const TICK: Duration = Duration::from_millis(10);
 
-/// 2027-01-15T08:00:00Z.
-const START_UNIX_MS: i64 = 1_800_000_000_000;
+/// 2027-01-15T07:59:40Z. Controllers compare their states at every tenth minute, so the first comparison is 20 s into a run.
+const START_UNIX_MS: i64 = 1_799_999_980_000;
 
 /// How long [`until`] waits, in simulated time.
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -47,7 +48,17 @@ const DEADLINE: Duration = Duration::from_secs(180);
 #[derive(Clone)]
 pub(crate) struct World(Rc<Shared>);
 
+/// How a simulated installation differs from the default one.
+pub(crate) struct Setup {
+    pub(crate) controllers: usize,
+    pub(crate) config: Config,
+    pub(crate) drivers: Drivers,
+    /// Whether the identity file has a key rotation prepared.
+    pub(crate) is_rotating: bool,
+}
+
 struct Shared {
+    setup: Setup,
     identity: ClusterIdentity,
     dice: Entropy,
     /// The true time.
@@ -73,11 +84,11 @@ struct Listener(TcpListener);
 
 /// Plays a scenario with this many controllers.
 pub(crate) fn scenario(controllers: usize, script: impl AsyncFnOnce(World) + Send + 'static) {
-    isolation::run_each(isolation::seeds(1), move |seed| simulate(seed, controllers, script));
+    isolation::run_each(isolation::seeds(1), move |seed| simulate(seed, Setup::new(controllers), script));
 }
 
 /// Runs `script` once all controllers vote. Only call it inside [`isolation::run_each`].
-pub(crate) fn simulate(seed: u64, controllers: usize, script: impl AsyncFnOnce(World) + 'static) {
+pub(crate) fn simulate(seed: u64, setup: Setup, script: impl AsyncFnOnce(World) + 'static) {
     trace::start();
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
@@ -87,8 +98,8 @@ pub(crate) fn simulate(seed: u64, controllers: usize, script: impl AsyncFnOnce(W
         .max_message_latency(Duration::from_millis(20))
         .tcp_capacity(4_096)
         .build();
-    let world = World::new(seed, controllers);
-    for number in 0..controllers {
+    let world = World::new(seed, setup);
+    for number in 0..world.controllers() {
         let world = world.clone();
         sim.host(name(number), move || Box::pin(world.clone().run_controller(number)));
     }
@@ -138,18 +149,31 @@ fn connector() -> Connector {
     Connector::custom(Arc::new(move |address| dial(address).boxed()))
 }
 
+// === impl Setup ===
+
+impl Setup {
+    pub(crate) fn new(controllers: usize) -> Self {
+        Self { controllers, config: Config::default(), drivers: Drivers::default(), is_rotating: false }
+    }
+}
+
 // === impl World ===
 
 impl World {
-    fn new(seed: u64, controllers: usize) -> Self {
+    fn new(seed: u64, setup: Setup) -> Self {
         let dice = Entropy::seeded(seed);
+        let mut identity = ClusterIdentity::generate(&dice, HOME, ACCOUNT, "aws").unwrap();
+        if setup.is_rotating {
+            identity = identity.prepare(&[KeyKind::Sealing], &dice).unwrap();
+        }
         Self(Rc::new(Shared {
-            identity: ClusterIdentity::generate(&dice, HOME, ACCOUNT, "aws").unwrap(),
+            identity,
             clock: Clock::manual(START_UNIX_MS),
-            machines: (0..controllers).map(|_| Machine::new(&dice)).collect(),
+            machines: (0..setup.controllers).map(|_| Machine::new(&dice)).collect(),
             outside: Outside::new(Entropy::seeded(dice.u64())),
             faults: RefCell::default(),
             dice,
+            setup,
         }))
     }
 
@@ -162,7 +186,7 @@ impl World {
             regions: vec![SECOND_REGION.to_owned()],
             // Small, so that snapshots are made, sent and installed.
             snapshot_entries: 150,
-            ..Config::default()
+            ..self.0.setup.config.clone()
         };
         let (machine, shutdown) = (&self.0.machines[number], Shutdown::new());
         let environment = Environment {
@@ -172,6 +196,7 @@ impl World {
             connector: connector(),
             certificate: None,
             storage: Storage::Memory(machine.disk.clone()),
+            drivers: Some(self.0.setup.drivers.clone()),
             before_round: Some(Arc::new(jobs::before_round)),
             web: Some(Arc::new(self.0.outside.clone())),
             clock: machine.clock.0.clone(),
@@ -273,6 +298,17 @@ impl World {
             info!(controller, "restart");
             self.inject(move |sim| sim.bounce(name(controller)));
         }
+    }
+
+    /// Replaces a text in the log of a crashed controller with another of the same length.
+    pub(crate) fn tamper(&self, controller: usize, from: &'static str, to: &'static str) {
+        let disk = self.0.machines[controller].disk.clone();
+        let replace = move |bytes: &mut [u8]| {
+            if let Some(at) = bytes.windows(from.len()).position(|window| window == from.as_bytes()) {
+                bytes[at..at + from.len()].copy_from_slice(to.as_bytes());
+            }
+        };
+        self.inject(move |_| disk.tamper(replace));
     }
 
     /// Drops all messages between two controllers. Their connections stay broken after the repair, until they time out.

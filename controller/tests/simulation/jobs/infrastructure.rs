@@ -1,0 +1,196 @@
+//! The same faults in the jobs that need more than the API: ACME, machine drivers, volumes, key rotation, remote write and the bucket.
+
+use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::ensure;
+use berth_driver::{Backend, Create, Description, Drivers, Error, Machine, State};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{Fault, GLOBAL_JOBS, IS_REPAIRED, JOBS, STARTED, plant, quarantined};
+use crate::agent::Agent;
+use crate::api::{Api, items};
+use crate::isolation::{run_each, seeds};
+use crate::outside::HEALTHY;
+use crate::world::{HOME, SECOND_REGION, Setup, World, simulate, until};
+
+pub(super) const FAULTY_DRIVER: &str = "faulty";
+
+/// The jobs that get a faulty key and a healthy one.
+const KEYED_JOBS: [&str; 5] = ["acme-certificate", "machine", "machine-driver", "volume", "volume-cleanup"];
+
+/// The planners. They are pure functions, and `process::reconcile` tests their quarantine.
+const PLANNERS: [&str; 14] = [
+    "service",
+    "queue",
+    "instance",
+    "drain",
+    "traffic",
+    "address",
+    "autoscaling",
+    "capacity",
+    "group-scaling",
+    "alarm",
+    "rebalance",
+    "schedule",
+    "object-expiry",
+    "reaper",
+];
+
+/// The longest timeout of these jobs: that of the machine jobs, which adds up the timeouts of all calls of a driver.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(1440);
+
+/// A machine driver whose machines start at once, and never join.
+#[derive(Default)]
+struct Cloud(Mutex<Vec<Machine>>);
+
+#[test]
+fn a_panic_in_an_infrastructure_job_quarantines_one_key() {
+    run(Fault::Panic, Duration::ZERO, "planted");
+}
+
+#[test]
+fn a_hang_in_an_infrastructure_job_quarantines_one_key() {
+    run(Fault::Hang, LONGEST_TIMEOUT, "made no progress");
+}
+
+fn run(fault: Fault, delay: Duration, error: &'static str) {
+    run_each(seeds(1), move |seed| {
+        let mut credentials = tempfile::NamedTempFile::new().unwrap();
+        write!(credentials, "{}", json!({"accessKeyId": "id", "secretAccessKey": "secret"})).unwrap();
+        let config = json!({
+            "acme_directory": format!("{HEALTHY}/acme"),
+            "remote_write": format!("{HEALTHY}/metrics"),
+            "blob": {"store": "s3://blobs", "store_endpoint": HEALTHY, "store_credentials": credentials.path(), "sweep_every": "10s"},
+        });
+        let clouds = ["cloud", FAULTY_DRIVER]
+            .map(|name| (name.to_owned(), Arc::new(Cloud::default()) as Arc<dyn Backend>));
+        let (config, drivers) = (serde_json::from_value(config).unwrap(), Drivers::in_process(clouds.into()));
+        plant(fault);
+        simulate(seed, Setup { config, drivers, is_rotating: true, ..Setup::new(1) }, async move |world| {
+            check(&world, delay, error).await
+        });
+    });
+}
+
+async fn check(world: &World, delay: Duration, error: &str) {
+    let (home, second) = (world.api(), world.api().in_region(SECOND_REGION));
+    Box::pin(create_work(world, &second, SECOND_REGION, 2)).await;
+    Box::pin(create_work(world, &home, HOME, 1)).await;
+    // The restart abandons both backups.
+    let backup =
+        async |api: &Api| api.call("volume.BackupVolume", json!({"name": "saved"})).await.unwrap_err();
+    let restart = async {
+        sleep(Duration::from_millis(500)).await;
+        world.crash(0);
+        world.restart(0);
+    };
+    tokio::join!(Box::pin(backup(&home)), Box::pin(backup(&second)), restart);
+    await_rounds(&KEYED_JOBS, false).await;
+    sleep(delay).await;
+    let mut jobs = [&KEYED_JOBS[..], &GLOBAL_JOBS].concat();
+    jobs.sort_unstable();
+    until("each job has quarantined its faulty key", async || {
+        let found = quarantined(&home).await;
+        ensure!(found.iter().map(|(job, _)| job.as_str().unwrap()).eq(jobs.iter().copied()), "{found:?}");
+        ensure!(found.iter().all(|(_, text)| text.as_str().unwrap().contains(error)), "{found:?}");
+        Ok(())
+    })
+    .await;
+    // The rest of the cluster carries on.
+    home.must("ecs.RunTask", json!({"task_definition": "saved"})).await;
+    for listed in items(&home.must("admin.ListReconcilers", json!({})).await["reconcilers"]) {
+        let name = listed["name"].as_str().unwrap();
+        assert!([&jobs[..], &JOBS, &PLANNERS].concat().contains(&name), "no fault is planted in {name}");
+    }
+    IS_REPAIRED.store(true, Ordering::Relaxed);
+    // After a hang the retry hangs too, so its recovery would only double the length of the test.
+    if delay.is_zero() {
+        jobs.retain(|job| *job != "blob-sweep");
+        await_rounds(&jobs, true).await;
+    }
+}
+
+async fn await_rounds(jobs: &[&str], is_target: bool) {
+    until("each job has started a round", async || {
+        let started = STARTED.lock();
+        ensure!(jobs.iter().all(|job| started.iter().any(|it| *it == (*job, is_target))), "{started:?}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn create_work(world: &World, api: &Api, region: &str, host: u8) {
+    api.must("ecs.CreateCluster", json!({"cluster_name": "default"})).await;
+    api.must("acm.RequestCertificate", json!({"domain_name": "shop.example"})).await;
+    let template =
+        json!({"launch_template_name": "hosts", "launch_template_data": {"instance_type": "small"}});
+    api.must("ec2.CreateLaunchTemplate", template).await;
+    let group = json!({"auto_scaling_group_name": "hosts", "launch_template": {"launch_template_name": "hosts"}, "min_size": 1, "max_size": 1});
+    until("the group exists", async || Ok(api.call("asg.CreateAutoScalingGroup", group.clone()).await?))
+        .await;
+    let agent = Agent::new(world, region, host).with_volumes().start(0);
+    for name in ["saved", "deleted"] {
+        let docker =
+            json!({"scope": "SCOPE_SHARED", "autoprovision": true, "labels": {"berth.volume": name}});
+        let container = json!({"name": "main", "image": "db", "memory": 16, "mount_points": [{"source_volume": name, "container_path": "/data"}]});
+        let definition = json!({"family": name, "container_definitions": [container], "volumes": [{"name": name, "docker_volume_configuration": docker}]});
+        api.must("ecs.RegisterTaskDefinition", definition).await;
+        until("a task has created the volume", async || {
+            let run = api.call("ecs.RunTask", json!({"task_definition": name})).await?;
+            ensure!(run["tasks"].is_array(), "{run}");
+            Ok(())
+        })
+        .await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    agent.exit_all();
+    until("the deletion starts", async || {
+        Ok(api.call("volume.DeleteVolume", json!({"name": "deleted"})).await?)
+    })
+    .await;
+}
+
+// === impl Cloud ===
+
+#[tonic::async_trait]
+impl Backend for Cloud {
+    async fn describe(&self) -> Result<Description, Error> {
+        Ok(serde_json::from_value(
+            json!({"name": "cloud", "shapes": [{"name": "small", "cpu": 1, "memMiB": 1024}]}),
+        )
+        .unwrap())
+    }
+
+    async fn create(&self, request: &Create) -> Result<Machine, Error> {
+        let machine = Machine {
+            tags: request.tags.clone(),
+            ..Machine::new(&request.token, &request.token, State::Running)
+        };
+        let mut machines = self.0.lock();
+        machines.retain(|it| it.token != request.token);
+        machines.push(machine.clone());
+        Ok(machine)
+    }
+
+    async fn list(&self, _cluster: &str) -> Result<Vec<Machine>, Error> {
+        Ok(self.0.lock().clone())
+    }
+
+    async fn get(&self, id: &str) -> Result<Machine, Error> {
+        Ok(self.0.lock().iter().find(|it| it.id == id).cloned().unwrap_or_else(|| Machine::gone(id)))
+    }
+
+    async fn delete(&self, _id: Option<&str>, token: &str) -> Result<State, Error> {
+        self.0.lock().retain(|it| it.token != token);
+        Ok(State::Gone)
+    }
+
+    async fn console(&self, _id: Option<&str>, _token: &str) -> Result<String, Error> {
+        Ok(String::new())
+    }
+}
