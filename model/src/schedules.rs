@@ -96,7 +96,6 @@ pub enum JobKey {
 
 /// A change of the tables.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Command {
     /// Creates a group, or replaces it with its next generation.
     PutGroup(Group),

@@ -18,7 +18,7 @@ macro_rules! generated {
 /// A package of the schema.
 macro_rules! version {
     ($module:ident, $package:literal) => {
-        #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated; the schema documents it")]
+        #[allow(unreachable_pub, clippy::all, reason = "generated code")]
         pub mod $module {
             generated!($package);
         }

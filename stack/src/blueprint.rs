@@ -63,7 +63,6 @@ pub enum Lookup {
 
 /// The values of the pseudo parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs, reason = "named after the pseudo parameters")]
 pub struct Scope {
     pub partition: String,
     pub region: String,
@@ -90,7 +89,6 @@ pub struct Node {
 
 /// A `DeletionPolicy` or `UpdateReplacePolicy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub enum Policy {
     Delete,
     Retain,

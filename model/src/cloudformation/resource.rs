@@ -79,7 +79,6 @@ pub enum Retired {
 
 /// What a step does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the names say it")]
 pub enum Verb {
     Create,
     Update,
@@ -88,7 +87,6 @@ pub enum Verb {
 
 /// The status of a resource, such as `CREATE_COMPLETE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub enum ResourceStatus {
     InProgress(Verb),
     Complete(Verb),
@@ -107,7 +105,6 @@ pub struct Step {
 
 /// Which method of the resource's type a step calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "named after the methods")]
 pub enum Stage {
     Create,
     Configure,

@@ -60,7 +60,6 @@ pub struct Stack {
 
 /// The status of a stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub enum Status {
     ReviewInProgress,
     CreateInProgress,

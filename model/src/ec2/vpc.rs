@@ -180,7 +180,6 @@ pub struct Address {
 
 /// A VPC endpoint. It has no effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub struct Endpoint {
     pub vpc_id: String,
     pub service_name: String,

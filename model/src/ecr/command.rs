@@ -12,7 +12,6 @@ use crate::iam::policy::Document;
 
 /// A change of the registry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Command {
     /// Adds an empty repository.
     CreateRepository(Box<Repository>),

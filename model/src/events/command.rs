@@ -13,7 +13,6 @@ use crate::core::wire::Wire;
 
 /// A change of EventBridge or the outbox.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Command {
     /// Adds a bus.
     CreateBus { name: String, bus: Bus },

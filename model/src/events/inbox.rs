@@ -45,7 +45,6 @@ pub struct Entry {
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Fact {
     /// A task or one of its containers has another status. This is the task afterwards.
     Task(Arc<Task>),
@@ -87,7 +86,6 @@ pub struct Custom {
 
 /// The kinds of Berth's own events. Rules store their bits, so new kinds go to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "they are the variants of `Fact`")]
 pub enum Kind {
     Task,
     Instance,

@@ -26,7 +26,6 @@ pub struct Outbox {
 
 /// Who sends a delivery. Its owner calls [`Outbox::forget`] when it is deleted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Origin {
     /// One target of a rule, by its id.
     Rule { rule: RuleKey, target: String },

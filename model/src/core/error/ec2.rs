@@ -6,7 +6,6 @@ use super::Exception;
 
 /// See [`Self::name`] for AWS's spelling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub enum Ec2Error {
     TemplateIdNotFound,
     TemplateNameNotFound,

@@ -6,7 +6,6 @@ use super::Exception;
 
 /// The variants are named as AWS names them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "AWS documents them")]
 pub enum StackError {
     Validation,
     AlreadyExists,

@@ -32,7 +32,6 @@ macro_rules! kinds {
     ($($kind:ident $prefix:literal $name:literal $missing:expr, $limit:expr;)+) => {
         /// The content of a resource of any type.
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        #[allow(missing_docs, reason = "see the types")]
         pub enum Spec {
             $($kind($kind)),+
         }
