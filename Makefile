@@ -1,4 +1,4 @@
-# The ways into this repository. `make` alone lists them.
+# `make` without a target lists the targets.
 
 .DEFAULT_GOAL := help
 .PHONY: help setup build images demo demo-down test vm compat upgrade package lint fmt doc reference bench soak chaos fuzz proto-lock stored-lock
@@ -9,7 +9,7 @@ help: ## list the targets
 setup: ## install missing dependencies, and start a container engine if none is running
 	@deploy/setup.sh
 
-# To be run soon: without what only a debugger and the next change have use for, which plain `cargo build` keeps.
+# Leaves out debug information and incremental state, so that a first build is quicker. Plain `cargo build` keeps both.
 build: setup ## build all binaries
 	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=none CARGO_PROFILE_DEV_STRIP=none \
 		cargo build --locked --package berth --package berth-controller --package berth-agent --package berth-proxy

@@ -124,7 +124,7 @@ pub struct Flags {
     /// BERTH_AGENT_LOG_COLLECTOR_HEADERS (`api-key=...,...`). For the agent's traces, see --otlp-endpoint.
     #[arg(long, env = "BERTH_AGENT_LOG_COLLECTOR", value_name = "URL")]
     log_collector: Option<collector::Url>,
-    /// No flag: everybody on a host sees the flags of its programs.
+    /// Not a flag, because any user of the host can read a process's arguments.
     #[arg(skip = collector::Headers::of_environment("BERTH_AGENT_LOG_COLLECTOR_HEADERS"))]
     log_collector_headers: Option<collector::Headers>,
     /// How long a task waits for other tasks to release resources [default: 5m].
