@@ -66,22 +66,3 @@ async fn what_does_not_fit_waits_for_its_turn_and_is_told_why() {
     in_status(&fleet, &patient, "STOPPED").await.unwrap();
     fleet.finish().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_queue_outlives_its_leader() {
-    if !require_docker() {
-        return;
-    }
-    let mut fleet = Fleet::builder().controllers(3).agents(1).start().await;
-    fleet.allow_disturbance();
-    fleet.register_sized("large", 3000).await.unwrap();
-    let first = run(&fleet, &["--queue"]).await;
-    until("the first has room", SOON, async || in_status(&fleet, &first, "RUNNING").await).await;
-    let second = run(&fleet, &["--queue"]).await;
-    let leader = fleet.leader().await;
-    fleet.kill(berth_tests::harness::fleet::Member::Controller(leader));
-    fleet.leader().await;
-    fleet.berth(&["task", "stop", &first]).await.unwrap();
-    until("the second has its place", SOON, async || in_status(&fleet, &second, "RUNNING").await).await;
-    fleet.finish().await;
-}

@@ -163,6 +163,41 @@ fn each_event_starts_one_task_when_the_leader_crashes() {
     });
 }
 
+#[test]
+fn a_new_leader_continues_the_queue_and_its_timeouts() {
+    scenario(3, async |world| {
+        let (api, leader) = (world.api(), world.leader().await);
+        Agent::new(&world, HOME, 1).start(leader);
+        let container = json!({"name": "main", "image": "job", "memory": 6_000});
+        api.must(
+            "ecs.RegisterTaskDefinition",
+            json!({"family": "large", "container_definitions": [container]}),
+        )
+        .await;
+        let run = async |timeout_seconds: u32| {
+            let request = json!({"task_definition": "large", "queue": {"timeout_seconds": timeout_seconds}});
+            api.must("ecs.RunTask", request).await["tasks"][0]["task_arn"].take()
+        };
+        let await_status = async |task: &Value, status: &str| {
+            until("the task has its status", async || {
+                let read = api.must("ecs.DescribeTasks", json!({"tasks": [task]})).await;
+                ensure!(read["tasks"][0]["last_status"] == status, "{read}");
+                Ok(())
+            })
+            .await;
+        };
+        let first = run(600).await;
+        await_status(&first, "RUNNING").await;
+        let (expiring, waiting, began) = (run(20).await, run(600).await, Instant::now());
+        world.crash(leader);
+        await_status(&expiring, "STOPPED").await;
+        assert!((19..23).contains(&began.elapsed().as_secs()), "expired after {:?}", began.elapsed());
+        await_status(&waiting, "PROVISIONING").await;
+        api.must("ecs.StopTask", json!({"task": first})).await;
+        await_status(&waiting, "RUNNING").await;
+    });
+}
+
 /// The ARNs of all tasks, by the command that they were started with.
 async fn tasks_by_command(api: &Api) -> BTreeMap<String, Vec<Value>> {
     let mut arns = Vec::new();
