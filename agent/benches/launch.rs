@@ -1,7 +1,9 @@
-//! How fast the engine launches containers, against a bare parallel loop of create and start on the same Docker.
+//! Measures how fast the agent's `Engine` launches containers, compared with a bare parallel loop of create and start
+//! calls on the same Docker daemon.
 //!
-//! `cargo bench -p berth-agent --bench launch -- IMAGE [CONTAINERS] [ROUNDS]`, with Docker at `BERTH_TEST_DOCKER_HOST` or on
-//! its usual socket. The two take turns, so that both have the same cold and warm caches. To beat: 0.95 of the loop.
+//! Run `cargo bench -p berth-agent --bench launch -- IMAGE [CONTAINERS]
+//! [ROUNDS]`, with Docker at `BERTH_TEST_DOCKER_HOST` or on its default socket. The two variants alternate, so that
+//! both see the same cold and warm caches. The target is at least 0.95 of the bare loop's rate.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -26,7 +28,7 @@ use berth_proto::ecs::v1 as ecs;
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
-/// What the agent does by default, so what the loop does too.
+/// The agent's default launch concurrency. The bare loop uses it too, for a fair comparison.
 const CONCURRENCY: usize = 16;
 
 fn container(image: &str) -> ecs::ContainerDefinition {
@@ -39,7 +41,7 @@ fn container(image: &str) -> ecs::ContainerDefinition {
     }
 }
 
-/// The bare loop.
+/// Measures the baseline: creates and starts `count` containers directly on Docker.
 async fn bare(runtime: &Arc<Docker>, instance_id: &str, image: &str, count: usize) -> Duration {
     let begun = Instant::now();
     let launches = (0..count).map(|number| {
@@ -60,7 +62,7 @@ async fn bare(runtime: &Arc<Docker>, instance_id: &str, image: &str, count: usiz
     begun.elapsed()
 }
 
-/// The engine, from the manifest to the last report of RUNNING.
+/// Measures the time from giving the `Engine` a manifest of `count` tasks until the last task is reported as RUNNING.
 async fn engine(ledger: &Ledger, outbox: &Outbox, handle: &Handle, image: &str, count: usize) -> Duration {
     let begun = Instant::now();
     let generation = ledger.manifest().generation + 1;

@@ -1,7 +1,7 @@
-//! What simulated agents cost: memory, and the time to bring their tasks to RUNNING.
+//! Measures the cost of simulated agents: their memory, and the time to bring their tasks to RUNNING.
 //!
-//! `cargo bench -p berth-agent --bench sim -- [AGENTS] [TASKS_EACH]`. A controller in the same process sends one
-//! manifest to each agent over a connection within the process and acknowledges what it is told.
+//! Run `cargo bench -p berth-agent --bench sim -- [AGENTS] [TASKS_EACH]`. A fake controller sends one manifest to each
+//! agent over an in-process connection and acknowledges the agent's reports.
 
 #[path = "../tests/session/controller.rs"]
 #[allow(dead_code, reason = "the tests of the session use all of it")]

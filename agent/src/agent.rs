@@ -1,7 +1,7 @@
-//! One agent: a ledger, an engine, a session and a cleanup, wired together.
+//! Assembles and starts one agent: its ledger, task engine, controller session and cleanup loop.
 //!
-//! A process has one, or thousands with the simulated runtime. Everything that reaches outside comes in through
-//! [`Setup`], so a simulation runs the same agent over its own network, clock and runtime.
+//! A process runs one agent, or thousands with the simulated runtime. All external dependencies are injected through
+//! [`Setup`], so a simulation runs the same agent code with its own network, clock and container runtime.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -48,99 +48,100 @@ use crate::task_files::TaskFiles;
 use crate::usage::{Usage, Watcher};
 use crate::volume::{self, registry::Registry};
 
-/// How an agent behaves.
+/// The settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses of controllers, `host:port`.
+    /// Controller addresses, as `host:port`.
     pub controllers: Vec<String>,
-    /// What the operator says of the instance.
+    /// The instance properties that the operator configured, such as its cluster, zone and capacity.
     pub declared: Declared,
-    /// Between SIGTERM and SIGKILL when the task definition does not say.
+    /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
     pub stop_timeout: Duration,
-    /// What the runtime keeps of the log of a container in blocking mode.
+    /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
     pub log_spool_bytes: u64,
-    /// Where the file systems of the network are.
+    /// The NFS export for each EFS file system id.
     pub file_systems: FileSystems,
-    /// Containers that are created and started at a time.
+    /// The maximum number of containers that are created and started concurrently.
     pub launch_concurrency: usize,
-    /// Images that are pulled at a time.
+    /// The maximum number of concurrent image pulls.
     pub pull_concurrency: usize,
-    /// When an image is pulled.
+    /// The image pull policy.
     pub pull_behavior: PullBehavior,
-    /// How long a task waits for resources that others still hold.
+    /// How long a task waits for other tasks to release the resources that it needs.
     pub admission_timeout: Duration,
-    /// How often everything is compared with the runtime.
+    /// The interval between full comparisons of the agent's state with the container runtime. `None` disables them.
     pub resync_period: Option<Duration>,
-    /// How long reports gather before they are sent.
+    /// How long status reports are batched before they are sent.
     pub report_delay: Duration,
-    /// Whether it is looked what containers use.
+    /// Whether the agent samples the resource usage of containers.
     pub watches_usage: bool,
-    /// How long the first sample waits. Simulated instances start together, and real ones do not sample in step.
+    /// The delay before the first usage sample. It staggers simulated instances, which all start together, because real
+    /// hosts do not sample in step.
     pub usage_delay: Duration,
-    /// What replaces the task network and the resolver on a simulated instance.
+    /// The stand-in for the task network and the DNS resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
-    /// When things are cleaned up.
+    /// The settings for removing stopped containers and unused images.
     pub cleanup: cleanup::Options,
-    /// The agent's data directory and the engine's address, unless containers are simulated.
+    /// The agent's data directory and Docker's address. `None` if containers are simulated.
     pub docker: Option<(PathBuf, String)>,
-    /// Where the network of tasks keeps its key; none: tasks have no addresses of their own.
+    /// The directory where the task network stores its key. `None` disables the `awsvpc` network mode.
     pub task_network_dir: Option<PathBuf>,
-    /// Where other hosts reach this one; none: where it is seen from, by the controllers.
+    /// The address at which other hosts reach this host. `None` means the source address that the controllers see.
     pub address: Option<Ipv4Addr>,
-    /// Where the endpoint that tasks ask keeps its key; none: there is none.
+    /// The directory where the task metadata endpoint stores its key. `None` disables the endpoint.
     pub endpoint_dir: Option<PathBuf>,
-    /// Tells those agents of this host apart whose tasks do not ask for the same names.
+    /// Identifies the installation and region. Agents on one host with different values serve different DNS names to
+    /// their tasks.
     pub deployment: String,
-    /// Whether containers can be given files: their engine is on this host.
+    /// Whether the agent can mount files into containers, which requires Docker to run on this host.
     pub gives_files: bool,
-    /// Whether the containers of a task can be held to limits together: their engine is on this host.
+    /// Whether the agent can enforce task-level resource limits, which requires Docker to run on this host.
     pub limits_tasks: bool,
-    /// Whether what containers write is sent to the controllers, when their definitions say so. Simulated ones write nothing.
+    /// Whether container output is sent to the controllers if the container definition requests it. Simulated
+    /// containers have no output.
     pub sends_logs: bool,
-    /// Who else is sent that.
+    /// An OpenTelemetry collector that also receives container output.
     pub log_collector: Option<logs::collector::Target>,
 }
 
-/// Makes the runtime of the instance with this id.
+/// Creates the container runtime, given the container instance id.
 pub type MakeRuntime = Box<dyn FnOnce(&str) -> Arc<dyn Runtime> + Send>;
 
-/// What an agent is made of.
+/// The settings and dependencies of an agent.
 pub struct Setup {
-    /// How it behaves.
     pub options: Options,
-    /// Where it keeps its ledger.
+    /// The storage backend of the ledger.
     pub store: Box<dyn Store>,
-    /// What runs its containers.
+    /// Creates the container runtime.
     pub runtime: MakeRuntime,
-    /// How it reaches controllers.
+    /// The connections to the controllers.
     pub channels: Arc<Channels>,
-    /// How it signs its requests.
+    /// Signs the agent's requests to the controllers.
     pub signer: Signer,
-    /// Definitions that it shares with the other agents of the process.
+    /// The cache of task definitions that all agents in the process share.
     pub interner: Arc<Interner>,
-    /// The present.
     pub clock: Clock,
-    /// Chance.
+    /// The source of randomness.
     pub entropy: Entropy,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
-    /// Where sessions are counted.
+    /// Counts the open controller sessions of the process.
     pub presence: Arc<Presence>,
 }
 
-/// An agent that runs.
+/// A running agent.
 #[derive(Clone)]
 pub struct Agent {
-    /// The id that the instance has for ever.
+    /// The container instance id, which never changes.
     pub instance_id: String,
-    /// Talks to its engine.
+    /// A handle to the agent's task engine.
     pub engine: engine::Handle,
-    /// The results of its health checks.
+    /// The results of the agent's host health checks.
     pub health: Arc<Health>,
 }
 
-/// Starts an agent: it adopts what runs, and from then on keeps a session. It waits for the runtime as long as it
-/// takes. It ends with the shutdown; containers keep running.
+/// Starts an agent, which adopts the running containers and then maintains a session with a controller. Waits
+/// indefinitely for the container runtime to become available. The agent stops on shutdown, but its containers keep
+/// running.
 pub async fn start(setup: Setup, shutdown: &Shutdown) -> Result<Agent, ledger::Error> {
     let Setup { options, store, runtime, channels, signer, interner, clock, entropy, metrics, presence } =
         setup;

@@ -1,4 +1,5 @@
-//! What the endpoint of tasks answers. It speaks as the ECS agent does.
+//! The HTTP handlers of the task endpoint, which serves metadata, stats and credentials to containers. Its API is that
+//! of the ECS agent.
 //!
 //! ```text
 //!  container ► 169.254.170.2 ► throttle ► path ► engine, runtime (metadata, stats)

@@ -1,15 +1,15 @@
-//! ARNs that follow from the ARN of a task.
+//! Derives the ARNs of a task's cluster and containers from the task's ARN.
 
 use berth_model::core::arn::Scope;
 use berth_model::core::id::ClusterName;
 
-/// `arn:…:cluster/NAME` of `arn:…:task/NAME/ID`.
+/// Returns `arn:…:cluster/NAME` for the task ARN `arn:…:task/NAME/ID`.
 pub(crate) fn cluster(task_arn: &str) -> Option<String> {
     let (scope, rest) = task_arn.split_once(":task/")?;
     Some(format!("{scope}:cluster/{}", rest.split_once('/')?.0))
 }
 
-/// That of a container of the task: the same that DescribeTasks tells.
+/// Returns the ARN of a container of the task, as DescribeTasks reports it.
 pub(crate) fn container(task_arn: &str, container: &str) -> Option<String> {
     let mut parts = task_arn.splitn(6, ':').skip(1).map(str::to_owned);
     let (partition, _ecs, region, account) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);

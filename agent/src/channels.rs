@@ -1,4 +1,4 @@
-//! Connections to controllers.
+//! The agent's pool of gRPC connections to the controllers.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 
-/// The client of a controller.
+/// A gRPC client for a controller's agent API, which signs its requests.
 pub(crate) type Client = AgentsClient<InterceptedService<Channel, Signer>>;
 
-/// One connection a controller. The agents of one process may share it: each has a stream of its own.
+/// A pool with one connection per controller. The agents of one process can share it, each with a separate stream.
 #[derive(Debug)]
 pub struct Channels {
     connector: Connector,
@@ -22,25 +22,26 @@ pub struct Channels {
 // === impl Channels ===
 
 impl Channels {
-    /// No connection yet.
+    /// Creates an empty connection pool.
     #[must_use]
     pub fn new(connector: Connector) -> Self {
         Self { connector, channels: Mutex::default() }
     }
 
-    /// A connection of one's own to this controller: what stalls on it stalls nothing else.
+    /// Returns a new, unshared connection to the controller at `address`, so that a stall on it blocks no other
+    /// traffic.
     pub(crate) fn apart(&self, address: &str) -> Channel {
         self.connector.channel(address)
     }
 
-    /// The connection to this controller, made when it is first used.
+    /// Returns the shared connection to the controller at `address`, creating it on first use.
     pub fn get(&self, address: &str) -> Channel {
         let mut channels = self.channels.lock();
         channels.entry(address.to_owned()).or_insert_with(|| self.connector.channel(address)).clone()
     }
 }
 
-/// Whether this is `HOST:PORT`.
+/// Returns whether `text` has the form `HOST:PORT`.
 pub(crate) fn is_address(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }

@@ -1,7 +1,7 @@
-//! Dead containers and unused images leave the host: by age, and sooner when the disk fills.
+//! Removes stopped containers and unused images from the host once they are old enough, or earlier under disk pressure.
 //!
-//! Only containers with the label of this instance are looked at, only those of tasks that have ended, and only images
-//! that this agent brought here. Anybody else's are not touched, whatever the disk says.
+//! It only removes containers that have this instance's label and whose task has ended, and images that this agent
+//! pulled. Other containers and images are never touched, however full the disk is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,53 +19,52 @@ use crate::task_files::TaskFiles;
 
 pub(crate) mod limits;
 
-/// A dead container is kept this long even on a full disk: long enough for its exit and its last lines to be seen.
+/// How long a stopped container is retained even under disk pressure, so that its exit status and last log lines can be
+/// read.
 const LEAST_CONTAINER_AGE: Duration = Duration::from_secs(60);
-/// An image is kept this long even on a full disk: long enough for a task that wants it to be created.
+/// How long an image is retained even under disk pressure, so that the task that needs it can create its container.
 const LEAST_IMAGE_AGE: Duration = Duration::from_secs(5 * 60);
-/// How often the disk is looked at.
+/// The longest interval between checks of disk usage.
 const DISK_PERIOD: Duration = Duration::from_secs(60);
 
-/// When things are cleaned up. The defaults are the ECS agent's.
+/// The settings for removing stopped containers and unused images. The defaults are the ECS agent's.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// How long a dead container is kept.
+    /// How long a stopped container is retained.
     pub container_wait: Duration,
-    /// How often images are looked at.
+    /// The interval between cleanups of unused images.
     pub image_interval: Duration,
-    /// How long an unused image is kept.
+    /// How long an unused image is retained.
     pub image_minimum_age: Duration,
-    /// Images that are removed at a time.
+    /// The maximum number of images that one cleanup removes.
     pub images_per_cycle: usize,
-    /// How full the disk may be.
+    /// The disk usage, in percent, that triggers an early cleanup.
     pub disk_pressure_percent: u64,
 }
 
-/// What a cleanup works with.
+/// The dependencies of [`Cleanup`].
 pub struct Parts {
-    /// Whose containers, volumes and images they are.
+    /// The container runtime from which containers, volumes and images are removed.
     pub runtime: Arc<dyn Runtime>,
-    /// Which images were brought here.
+    /// Tracks the images that this agent pulled.
     pub images: Arc<Images>,
-    /// Knows which tasks have not ended.
+    /// Reports which tasks are still active.
     pub engine: Handle,
-    /// What of logs has yet to be sent.
+    /// The log shipper. A container is not removed while it has unsent logs.
     pub logs: Option<Arc<Logs>>,
-    /// Files that were made for containers.
+    /// The files that the agent created for containers to mount.
     pub files: Option<Arc<TaskFiles>>,
-    /// Tells ages.
     pub clock: Clock,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
 }
 
-/// Cleans up.
+/// The loop that removes stopped containers, their volumes and files, and unused images.
 pub struct Cleanup {
     options: Options,
     parts: Parts,
-    /// When each dead container ended, or was first seen if it never ran.
+    /// When each stopped container exited, or was first seen if it never ran, in Unix milliseconds by runtime id.
     ended: BTreeMap<String, i64>,
-    /// When images were looked at last.
+    /// When images were last cleaned up.
     images_at_ms: i64,
 }
 
@@ -86,19 +85,18 @@ impl Default for Options {
 // === impl Cleanup ===
 
 impl Cleanup {
-    /// A cleanup that has not looked yet.
     #[must_use]
     pub fn new(options: Options, parts: Parts) -> Self {
         let images_at_ms = parts.clock.unix_ms();
         Self { options, parts, ended: BTreeMap::new(), images_at_ms }
     }
 
-    /// Looks again and again, until the shutdown.
+    /// Runs cleanup passes periodically until shutdown.
     pub async fn run(mut self, token: CancellationToken) -> Result<(), std::convert::Infallible> {
         let mut ticks = tokio::time::interval(self.period());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            // Cancel-safe, both.
+            // Both branches are cancel-safe.
             tokio::select! {
                 biased;
                 () = token.cancelled() => return Ok(()),
@@ -110,13 +108,14 @@ impl Cleanup {
         }
     }
 
-    /// One round.
+    /// Runs one cleanup pass.
     pub async fn look(&mut self) -> Result<(), Error> {
         let is_under_pressure = self.is_under_pressure().await;
-        // Listed before the engine is asked: what a task gets that comes meanwhile is on neither list, and stays.
+        // List volumes and files before querying the active tasks. Those of a task that starts in between are then not
+        // listed, and are not removed.
         let volumes = self.parts.runtime.task_volumes().await?;
         let with_files = self.tasks_with_files();
-        // Without the engine nobody knows what may go.
+        // If the task engine has stopped, the active tasks are unknown, so nothing is safe to remove.
         let Some(Active { tasks: active, .. }) = self.parts.engine.active().await else { return Ok(()) };
         if let Some(files) = &self.parts.files {
             with_files.iter().filter(|task| !active.contains(*task)).for_each(|task| files.remove(task));
@@ -139,7 +138,8 @@ impl Cleanup {
         Ok(())
     }
 
-    /// Often enough for either age, and for a disk that fills.
+    /// Returns the interval between cleanup passes, short enough for the container and image settings and to notice a
+    /// filling disk.
     fn period(&self) -> Duration {
         let shortest = self.options.container_wait.min(self.options.image_interval) / 10;
         shortest.clamp(Duration::from_secs(1), DISK_PERIOD)
@@ -163,7 +163,8 @@ impl Cleanup {
         })
     }
 
-    /// Removes dead containers. Tells the tasks of which something is left.
+    /// Removes the containers that stopped at least `wait` ago. Returns the ids of the tasks that are active or still
+    /// have a container.
     async fn remove_containers(
         &mut self,
         active: &BTreeSet<String>,
@@ -177,7 +178,8 @@ impl Cleanup {
         for container in &listed {
             let is_dead = !active.contains(&task_of(container)) && !self.is_running(container).await?;
             let id = &container.runtime_id;
-            // Asked last: a collector's time begins with the question.
+            // Check `is_held` last: its first call starts the timeout for sending the container's logs to the
+            // OpenTelemetry collector.
             if !is_dead || !self.is_due(id, wait).await? || self.is_held(id) {
                 kept.insert(task_of(container));
                 continue;
@@ -196,7 +198,8 @@ impl Cleanup {
         Ok(kept)
     }
 
-    /// Docker keeps listing a container as running if it exited while the disk was full, so the list is not enough.
+    /// Returns whether the container is really running. Docker keeps listing a container as running if it exited while
+    /// the disk was full, so the container is inspected too.
     async fn is_running(&self, container: &Listed) -> Result<bool, Error> {
         if container.status != Status::Running {
             return Ok(false);
@@ -205,7 +208,7 @@ impl Cleanup {
         Ok(current.is_some_and(|current| current.status == Status::Running))
     }
 
-    /// Whether something that the container wrote has yet to be sent.
+    /// Returns whether the container has logs that have not been sent yet.
     fn is_held(&self, runtime_id: &str) -> bool {
         self.parts.logs.as_ref().is_some_and(|logs| logs.holds(runtime_id))
     }
@@ -219,7 +222,7 @@ impl Cleanup {
                 found.and_then(|found| found.finished_at_ms).unwrap_or(now)
             }
         };
-        // A time in the future was recorded while the clock was ahead. The wait must not grow by that much.
+        // A time in the future was recorded while the clock was ahead. Clamp it, so that the removal is not delayed.
         let ended = ended.min(now);
         self.ended.insert(runtime_id.to_owned(), ended);
         Ok(now - ended >= millis(wait))
@@ -240,7 +243,7 @@ impl Cleanup {
             if removed >= self.options.images_per_cycle || age_ms < millis(least_age) {
                 break;
             }
-            // A container that uses it protects it.
+            // The runtime does not remove an image that a container uses.
             if self.parts.runtime.remove_image(&image.reference).await? {
                 removed += 1;
                 tracing::info!(image = image.reference, "removed an unused image");
@@ -257,8 +260,8 @@ impl Cleanup {
     }
 }
 
-/// Whether something was removed. What cannot be is tried again the next time and is in nobody's way; only without the
-/// runtime there is no going on.
+/// Returns whether a removal succeeded. A failure is logged and retried in the next pass, so that it does not block
+/// other removals. Returns an error only if the container runtime is unavailable.
 fn go_on(removed: Result<(), Error>) -> Result<bool, Error> {
     match removed {
         Err(error @ Error::Unavailable(_)) => Err(error),

@@ -1,8 +1,9 @@
-//! Conduits: what people ask of a container while it runs: a command, files, a connection.
+//! Exec streams (conduits), through which users run commands in a container, copy files and forward ports.
 //!
-//! A controller asks on the session, and is called back for each on a connection of its own, so that a caller who does not
-//! read holds up nobody else. Nothing is begun before that call is answered: for whoever no longer waits, nothing is done.
-//! A request is carried out at most once, whichever controllers ask for it, and ends when whoever asked goes away.
+//! A controller requests a stream over the agent's session. The agent calls it back on a dedicated connection, so that
+//! a client that does not read blocks no other traffic. Work starts only after the controller accepts that call, so
+//! nothing runs for a client that has given up. A request runs at most once, even if several controllers send it, and
+//! ends when its client disconnects.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -31,7 +32,7 @@ mod volume;
 use outlet::Outlet;
 pub use volume::Volumes;
 
-/// The conduits of one instance. Cheap to clone.
+/// The exec streams of one instance. Cheap to clone.
 #[derive(Clone)]
 pub struct Conduits {
     engine: Handle,
@@ -46,32 +47,33 @@ pub struct Conduits {
 #[derive(Default)]
 struct Requests {
     open: usize,
-    /// Oldest first.
+    /// The ids of recent requests, oldest first, for rejecting duplicates.
     seen: VecDeque<String>,
 }
 
-/// The right to one open conduit.
+/// A permit for one open exec stream, released on drop.
 struct Slot(Arc<Mutex<Requests>>);
 
-/// Why a conduit came to its end, other than as it should.
+/// The reason why an exec stream ended abnormally.
 #[derive(Debug, PartialEq, Eq)]
 enum Broken {
-    /// Whoever asked is gone.
+    /// The client disconnected.
     Abandoned,
-    /// What went wrong, for whoever asked.
+    /// The request failed with this message, which is sent to the client.
     Failed(String),
 }
 
-/// How a conduit ended: with an exit code, which is 0 for what is no command.
+/// The result of an exec stream: the command's exit code, or normally 0 for a request that runs no command.
 type Ended = Result<i32, Broken>;
 
-/// What comes from whoever asked.
+/// The stream of messages from the client.
 type Inputs = tonic::Streaming<wire::ConduitInput>;
 
 // === impl Conduits ===
 
 impl Conduits {
-    /// None is open yet. Controllers are reached through `channels` and asked as `signer`.
+    /// Creates the exec stream service, which connects to controllers through `channels` and signs its calls with
+    /// `signer`.
     #[must_use]
     pub fn new(
         engine: Handle,
@@ -91,14 +93,14 @@ impl Conduits {
         }
     }
 
-    /// Opens one that this controller asked for.
+    /// Opens, in the background, the exec stream that `controller` requested.
     pub(crate) fn open(&self, controller: &str, request: wire::OpenConduit) {
         let slot = Slot::take(&self.requests, &request.request_id);
         let client = AgentsClient::with_interceptor(self.channels.apart(controller), self.signer.clone());
         let (this, token) = (self.clone(), self.scope.token().clone());
         self.scope.spawn("conduit", OnError::Log, async move {
             let call = this.call(client, request, slot);
-            // A caller that has gone away is nothing to tell anybody of.
+            // The client has probably disconnected, which only deserves a debug message.
             if let Some(Err(status)) = token.run_until_cancelled(call).await {
                 tracing::debug!(error = %status, "cannot open an exec stream");
             }
@@ -121,7 +123,8 @@ impl Conduits {
             Err(reason) => Err(Broken::Failed(reason.clone())),
         };
         outlet.finish(ended).await;
-        // The other side hangs up once it has read the last word; hanging up first could cost it.
+        // Wait for the controller to close the stream after it has read the final message. Closing first could lose
+        // that message.
         let gone = async { while let Ok(Some(_)) = inputs.message().await {} };
         let _ = tokio::time::timeout(limits::CONDUIT_FAREWELL, gone).await;
         Ok(())

@@ -1,4 +1,4 @@
-//! The configuration of the agent process: file, then environment, then flags; the later one wins.
+//! The configuration of the agent process. Flags override environment variables, which override the configuration file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,7 +22,7 @@ mod flags;
 
 pub use flags::Flags;
 
-/// What runs the containers.
+/// The container runtime to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum RuntimeKind {
@@ -33,111 +33,111 @@ pub enum RuntimeKind {
     Sim,
 }
 
-/// Everything that can be configured.
+/// All settings of the agent process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
-    /// `agent.json` of `berth init`.
+    /// The path of the `agent.json` that `berth init` wrote.
     pub identity: PathBuf,
-    /// Addresses of controllers, `HOST:PORT`.
+    /// Controller addresses, as `HOST:PORT`.
     pub controllers: Vec<String>,
-    /// Where the ledger lives. The simulated runtime needs none.
+    /// The directory that holds the ledger. Not needed with the simulated runtime.
     pub data_dir: PathBuf,
-    /// Cluster that the instance joins.
+    /// The ECS cluster that the instance joins.
     pub cluster: String,
-    /// Region that the cluster is in; the deployment's own when absent.
+    /// The region of the cluster. Defaults to the installation's home region.
     pub region: Option<String>,
-    /// Availability zone. Simulated instances take turns when there are several.
+    /// The availability zone. Simulated instances can have several, which are assigned round-robin.
     pub zones: Vec<String>,
-    /// Custom attributes.
+    /// Custom attributes of the container instance.
     pub attributes: BTreeMap<String, String>,
-    /// NFS servers by the ids that task definitions have for their file systems.
+    /// The NFS export for each EFS file system id that task definitions use.
     pub file_systems: FileSystems,
-    /// Name of the host; its own when empty.
+    /// The host name to report. If empty, the system's host name is used.
     pub host_name: String,
-    /// CPU units of the instance; the host's when absent.
+    /// The CPU units of the instance. Detected from the host by default.
     pub cpu_units: Option<u32>,
-    /// Memory of the instance; the host's when absent.
+    /// The memory of the instance. Detected from the host by default.
     pub memory_mib: Option<u32>,
-    /// Disk that tasks may fill together; that of the runtime's directory when absent.
+    /// The total ephemeral storage for tasks. Defaults to the size of the file system that holds Docker's data.
     pub disk_mib: Option<u32>,
-    /// CPU units that the host keeps for itself.
+    /// CPU units reserved for the system.
     pub reserve_cpu_units: u32,
-    /// Memory that the host keeps for itself.
+    /// Memory reserved for the system.
     pub reserve_memory_mib: u32,
-    /// Disk that the host keeps for itself, for images and logs too.
+    /// Disk space reserved for the system, images and logs.
     pub reserve_disk_mib: u32,
-    /// TCP ports that the host keeps for itself.
+    /// TCP ports reserved for the system, which tasks cannot use.
     pub reserve_ports: Vec<u16>,
-    /// UDP ports that the host keeps for itself.
+    /// UDP ports reserved for the system, which tasks cannot use.
     pub reserve_ports_udp: Vec<u16>,
-    /// What runs the containers.
+    /// The container runtime to use.
     pub runtime: RuntimeKind,
-    /// Address of Docker; what the `docker` command would use when empty.
+    /// The address of the Docker daemon. If empty, the agent uses the same address as the `docker` command.
     pub docker_host: String,
-    /// What Docker was told as its own `--cgroup-parent`, where that is not its default.
+    /// The Docker daemon's `--cgroup-parent`, if it differs from Docker's default.
     pub docker_cgroup_parent: Option<String>,
-    /// The folder of the `docker` command's configuration, which has the host's credentials for registries; that command's own
-    /// default when there is none.
+    /// The Docker client's configuration directory, which holds the host's registry credentials. Defaults to the
+    /// directory that the `docker` command uses.
     pub docker_config: Option<PathBuf>,
-    /// Simulated instances in this process.
+    /// The number of simulated instances in this process.
     pub sim_count: usize,
     /// How long a simulated container takes to start.
     pub sim_start_latency_ms: u64,
-    /// Whether simulated instances have a connection each, task addresses, DNS updates and usage samples.
+    /// Whether each simulated instance gets a dedicated connection, task IP addresses, DNS updates and usage samples.
     pub sim_full: bool,
-    /// The DNS name whose updates they count in their metrics.
+    /// The DNS name whose updates simulated instances count in their metrics.
     pub sim_watch: Option<String>,
-    /// When an image is pulled.
+    /// The image pull policy.
     pub image_pull_behavior: PullBehavior,
-    /// Images that are pulled at a time.
+    /// The maximum number of concurrent image pulls.
     pub pull_concurrency: usize,
-    /// Containers that are created and started at a time.
+    /// The maximum number of containers that are created and started concurrently.
     pub launch_concurrency: usize,
-    /// Between SIGTERM and SIGKILL when the task definition does not say.
+    /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
     pub stop_timeout: NonZeroDuration,
-    /// MiB that the runtime keeps of the log of each container in blocking mode.
+    /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
     pub log_spool_mib: u64,
-    /// The OpenTelemetry collector that gets what containers write as well.
+    /// An OpenTelemetry collector that also receives container output.
     pub log_collector: Option<collector::Url>,
-    /// What it is told with every call, such as a key.
+    /// Headers sent with every request to the log collector, such as an API key.
     pub log_collector_headers: collector::Headers,
-    /// How long a task waits for resources that others still hold.
+    /// How long a task waits for other tasks to release the resources that it needs.
     pub admission_timeout: NonZeroDuration,
-    /// How long reports gather before they are sent.
+    /// How long status reports are batched before they are sent.
     pub report_delay: NonZeroDuration,
-    /// How long a dead container is kept.
+    /// How long a stopped container is retained.
     pub container_cleanup_wait: NonZeroDuration,
-    /// How often unused images are looked for.
+    /// The interval between cleanups of unused images.
     pub image_cleanup_interval: NonZeroDuration,
-    /// How long an unused image is kept.
+    /// How long an unused image is retained.
     pub image_minimum_age: NonZeroDuration,
-    /// Images that are removed at a time.
+    /// The maximum number of images that one cleanup removes.
     pub images_per_cleanup: usize,
-    /// How full the disk may be before things are cleaned up early.
+    /// The disk usage, in percent, that triggers an early cleanup.
     pub disk_pressure_percent: u64,
-    /// Whether containers find metadata and credentials at 169.254.170.2.
+    /// Whether the agent serves task metadata and credentials to containers at 169.254.170.2.
     pub task_endpoint: bool,
-    /// Whether tasks can have addresses of their own (network mode awsvpc), where the host allows it.
+    /// Whether the `awsvpc` network mode is enabled, if the host supports it.
     pub task_network: bool,
-    /// Where other hosts reach this one; where controllers see it when absent.
+    /// The address at which other hosts reach this host. Defaults to the source address that the controllers see.
     pub address: Option<Ipv4Addr>,
-    /// Where metrics and health are served.
+    /// The listen address for metrics and health checks.
     pub ops_listen: SocketAddr,
-    /// Gets the bound addresses once the agent runs.
+    /// A file to which the agent writes its bound addresses after startup.
     pub ready_file: Option<PathBuf>,
-    /// What is logged.
+    /// The log filter, in `RUST_LOG` syntax.
     pub log: String,
-    /// Logs are lines of JSON.
+    /// Whether to log in JSON, one object per line.
     pub log_json: bool,
-    /// Where spans of the agent itself are sent.
+    /// The OTLP collector that receives the agent's own traces.
     pub otlp_endpoint: Option<String>,
 }
 
 // === impl Config ===
 
 impl Config {
-    /// Everything that is wrong with it; empty when nothing is.
+    /// Validates the configuration and returns all errors. The result is empty if the configuration is valid.
     #[must_use]
     pub fn mistakes(&self) -> Vec<String> {
         let is_sim = self.runtime == RuntimeKind::Sim;
@@ -169,7 +169,8 @@ impl Config {
         checks.into_iter().filter(|(is_wrong, _)| *is_wrong).map(|(_, mistake)| mistake).collect()
     }
 
-    /// How the agent with this number behaves.
+    /// Returns the options of the agent with index `number`. A process runs several agents only with the simulated
+    /// runtime.
     #[must_use]
     pub fn options(&self, number: usize) -> agent::Options {
         agent::Options {
@@ -182,10 +183,10 @@ impl Config {
             pull_concurrency: self.pull_concurrency,
             pull_behavior: self.image_pull_behavior,
             admission_timeout: self.admission_timeout.get(),
-            // A simulated runtime cannot miss an event.
+            // A simulated runtime cannot miss an event, so it needs no periodic resync.
             resync_period: (self.runtime == RuntimeKind::Docker).then_some(crate::limits::RESYNC_PERIOD),
             report_delay: self.report_delay.get(),
-            // The namespaces of a Docker elsewhere are not to be entered from here.
+            // The agent cannot enter the network namespaces of a remote Docker daemon's containers.
             task_network_dir: (self.task_network && self.is_docker_here()).then(|| self.data_dir.clone()),
             docker: (self.runtime == RuntimeKind::Docker)
                 .then(|| (self.data_dir.clone(), self.docker_host.clone())),
@@ -193,10 +194,11 @@ impl Config {
             sends_logs: self.runtime == RuntimeKind::Docker,
             log_collector: self.log_collector.clone().map(|url| collector::Target {
                 url,
-                // Those that are wrong are among the mistakes.
+                // Invalid headers are reported by `mistakes`.
                 headers: self.log_collector_headers.metadata().unwrap_or_default(),
             }),
-            // A simulated container asks nothing, and one of a Docker elsewhere cannot reach this host.
+            // These features need a local Docker daemon: simulated containers do not use them, and remote containers
+            // cannot reach this host.
             gives_files: self.is_docker_here(),
             limits_tasks: self.is_docker_here(),
             deployment: String::new(),
@@ -259,9 +261,9 @@ impl Default for Config {
             reserve_cpu_units: 0,
             reserve_memory_mib: 0,
             reserve_disk_mib: 0,
-            // SSH, Docker, and what the ECS agent keeps.
+            // The ports of SSH and Docker, and those that the ECS agent reserves.
             reserve_ports: vec![22, 2375, 2376, 51678, 51679, 51680],
-            // What hosts send each other of tasks, plain and encrypted; and where tasks ask for names.
+            // The ports for task traffic between hosts, plain and encrypted, and for the DNS queries of tasks.
             reserve_ports_udp: vec![OVERLAY_PORT, TUNNEL_PORT, NAMES_PORT],
             runtime: RuntimeKind::Docker,
             docker_host: String::new(),
@@ -303,7 +305,7 @@ fn own_name() -> String {
         .unwrap_or_default()
 }
 
-/// A variable of the environment that belongs to another program.
+/// Reads an environment variable that belongs to another tool, such as `DOCKER_HOST`.
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }

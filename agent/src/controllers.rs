@@ -1,6 +1,6 @@
-//! The controller that the session is with, for whoever has something to ask on behalf of a task.
+//! Shares the session's controller connection with the parts of the agent that make calls on behalf of a task.
 //!
-//! Nobody here chooses a controller: the session does, and while it has none there is nobody to ask.
+//! The session chooses the controller. While it is disconnected, no client is available.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// How long a controller may take to answer.
+/// The timeout of a call to a controller.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the address behind a controller's name is looked for.
+/// The timeout for resolving a controller's host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks a controller on behalf of a task.
+/// A gRPC client for calling a controller on behalf of a task.
 pub type Client = TaskEndpointsClient<InterceptedService<Channel, Signer>>;
 
-/// Whoever can be asked now.
+/// The connection to the current controller, and the addresses of all controllers.
 #[derive(Debug)]
 pub struct Controllers {
     current: watch::Sender<Option<(Channel, Signer)>>,
-    /// Where all of them are, `host:port`, as far as the session knows.
+    /// The `host:port` of every controller that the session knows about.
     known: Mutex<Vec<String>>,
 }
 
-/// A controller can be asked for as long as this lives.
+/// A guard that keeps the session's connection available in [`Controllers`] until it is dropped.
 pub struct Connected<'a>(&'a Controllers);
 
 // === impl Controllers ===
@@ -44,19 +44,19 @@ impl Default for Controllers {
 }
 
 impl Controllers {
-    /// Whoever can be asked now.
+    /// Returns a client for the current controller, or `None` while there is no session.
     #[must_use]
     pub fn client(&self) -> Option<Client> {
         self.current.borrow().clone().map(|(channel, signer)| Client::with_interceptor(channel, signer))
     }
 
-    /// Whoever can be asked, as soon as there is somebody.
+    /// Waits until there is a session, and returns a client for its controller.
     pub async fn connected(&self) -> Client {
         let (channel, signer) = self.session().await;
         Client::with_interceptor(channel, signer)
     }
 
-    /// The connection of the session, as soon as there is one.
+    /// Waits until there is a session, and returns its connection and request signer.
     pub(crate) async fn session(&self) -> (Channel, Signer) {
         let mut current = self.current.subscribe();
         loop {
@@ -69,17 +69,17 @@ impl Controllers {
         }
     }
 
-    /// Notes where they are.
+    /// Replaces the list of controller addresses.
     pub(crate) fn know(&self, addresses: Vec<String>) {
         *self.known.lock() = addresses;
     }
 
-    /// Where they are, as `host:port`.
+    /// Returns the `host:port` of every known controller.
     pub(crate) fn names(&self) -> Vec<String> {
         self.known.lock().clone()
     }
 
-    /// Where they are, without those whose names nobody knows now.
+    /// Resolves the socket addresses of all known controllers, skipping names that fail to resolve.
     pub(crate) async fn addresses(&self) -> Vec<SocketAddr> {
         let known = self.names();
         let look_up = async |name: String| {
@@ -89,7 +89,7 @@ impl Controllers {
         join_all(known.into_iter().map(look_up)).await.concat()
     }
 
-    /// There is a session over this channel.
+    /// Makes the session's `channel` available to other callers until the returned guard is dropped.
     pub(crate) fn connect(&self, channel: Channel, signer: Signer) -> Connected<'_> {
         self.current.send_replace(Some((channel, signer)));
         Connected(self)
@@ -104,10 +104,10 @@ impl Drop for Connected<'_> {
     }
 }
 
-/// Between two attempts while controllers cannot answer.
+/// The delay between retries of a call to the controllers.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Asks whichever controller can be asked until one answers, for so long; none when none did.
+/// Calls the current controller, retrying on transient errors. Returns `None` if the timeout `patience` expires first.
 pub(crate) async fn patiently<T, F>(
     controllers: &Controllers,
     patience: Duration,
@@ -127,7 +127,7 @@ where
     tokio::time::timeout(patience, asking).await.ok()
 }
 
-/// Whether another controller, or the same one later, may answer.
+/// Returns whether the error is transient, so that a retry on this or another controller may succeed.
 fn is_passing(code: Code) -> bool {
     matches!(
         code,
@@ -135,7 +135,7 @@ fn is_passing(code: Code) -> bool {
     )
 }
 
-/// A request that is given up when nobody answers.
+/// Wraps `message` in a gRPC request that times out after [`ANSWER_TIMEOUT`].
 pub fn request<M>(message: M) -> tonic::Request<M> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(ANSWER_TIMEOUT);

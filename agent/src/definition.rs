@@ -1,7 +1,7 @@
-//! A task definition as a task runs it: overrides merged in, facts computed once.
+//! Prepares a task definition for running: merges the overrides, and precomputes the start order and task-level limits.
 //!
-//! Tasks of one definition without overrides share one [`Definition`]; a host with a thousand of them, or a process
-//! with a million simulated ones, holds one copy.
+//! Tasks of the same definition without overrides share one [`Definition`]. A host with a thousand such tasks, or a
+//! process with a million simulated ones, therefore holds a single copy.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -15,28 +15,28 @@ mod dependencies;
 mod overrides;
 pub(crate) mod resources;
 
-/// What the tasks of one definition run.
+/// A task definition with its overrides applied, ready to run.
 #[derive(Debug)]
 pub struct Definition {
-    /// As the controller sent it.
+    /// The task definition as the controller sent it.
     pub message: ecs::TaskDefinition,
-    /// As the controller sent them.
+    /// The task's overrides as the controller sent them.
     pub overrides: Option<ecs::TaskOverride>,
-    /// The containers, with the overrides merged in.
+    /// The container definitions, with the task's overrides applied.
     pub containers: Vec<ecs::ContainerDefinition>,
-    /// The order in which the containers start, position by position.
+    /// The start dependencies of each container, indexed like `containers`.
     pub order: Vec<step::Container>,
-    /// Task-level CPU units, when the definition has any.
+    /// The task-level CPU units, if the definition or its overrides set them.
     pub cpu_units: Option<u32>,
-    /// Task-level memory, when the definition has any.
+    /// The task-level memory, if the definition or its overrides set it.
     pub memory_mib: Option<u32>,
-    /// What the containers of a task may write to their own file systems, in MiB, when the definition limits it.
+    /// The ephemeral storage limit for all containers of a task, if the definition sets one.
     pub disk_mib: Option<u32>,
-    /// Why no task of this definition can run here.
+    /// The reason why tasks of this definition cannot start, or `None` if the definition is valid.
     pub fault: Option<String>,
 }
 
-/// Keeps one copy of every definition that is in use.
+/// A cache that deduplicates the task definitions in use.
 #[derive(Debug, Default)]
 pub struct Interner {
     definitions: Mutex<BTreeMap<String, Weak<Definition>>>,
@@ -45,7 +45,8 @@ pub struct Interner {
 // === impl Definition ===
 
 impl Definition {
-    /// Merges and computes. Whatever is wrong is told in `fault`: it fails the tasks, not the agent.
+    /// Merges the overrides and computes the derived fields. An invalid definition is recorded in `fault`, so that it
+    /// fails its tasks instead of the agent.
     #[must_use]
     pub fn new(message: ecs::TaskDefinition, overrides: Option<ecs::TaskOverride>) -> Self {
         let containers = overrides::merge(&message.container_definitions, overrides.as_ref());
@@ -62,7 +63,8 @@ impl Definition {
         Self { message, overrides, containers, order, cpu_units, memory_mib, disk_mib, fault }
     }
 
-    /// A stand-in for the definition of a task of which only its containers are known.
+    /// Builds a placeholder definition for an orphan task, of which only the family, revision and container names are
+    /// known.
     #[must_use]
     pub fn of_orphan(family: &str, revision: i32, containers: impl IntoIterator<Item = String>) -> Self {
         let container = |name| ecs::ContainerDefinition {
@@ -79,19 +81,20 @@ impl Definition {
         Self::new(message, None)
     }
 
-    /// The position of the container with this name.
+    /// Returns the index of the container with this name.
     #[must_use]
     pub fn position(&self, container: &str) -> Option<usize> {
         self.containers.iter().position(|definition| definition.name() == container)
     }
 
-    /// What a task of this definition needs while the containers for which `is_live` says so are not ended.
+    /// Returns the resources that a task of this definition holds, counting only containers for whose index `is_live`
+    /// returns true.
     #[must_use]
     pub fn requirements(&self, is_live: impl Fn(usize) -> bool) -> Requirements {
         resources::requirements(self, is_live)
     }
 
-    /// How its containers are attached to the network.
+    /// Returns the task's network mode, which defaults to `bridge`.
     #[must_use]
     pub fn network_mode(&self) -> ecs::NetworkMode {
         match self.message.network_mode() {
@@ -110,7 +113,7 @@ impl PartialEq for Definition {
 // === impl Interner ===
 
 impl Interner {
-    /// The shared definition with this content.
+    /// Returns the [`Definition`] for `message`. It is shared with other tasks unless there are overrides.
     pub fn intern(
         &self,
         message: ecs::TaskDefinition,

@@ -1,4 +1,4 @@
-//! nftables rules that send new TCP connections to a substitute on this host while their usual server is down.
+//! nftables rules that divert new TCP connections to a fallback server on this host while their usual server is down.
 
 use std::net::Ipv4Addr;
 
@@ -6,18 +6,20 @@ use berth_model::servicediscovery::view::connect::PROXY;
 
 use crate::program::run;
 
-/// A substitute. It listens at [`PROXY`], an address that every task may reach.
+/// A fallback server to which connections can be diverted. It listens on [`PROXY`], an address that every task may
+/// reach.
 pub(crate) struct Detour {
-    /// The nftables table that holds its rules.
+    /// The nftables table that holds the diversion rules.
     pub(crate) table: &'static str,
-    /// The port on which it listens.
+    /// The port on which the fallback server listens.
     pub(crate) port: u16,
 }
 
 // === impl Detour ===
 
 impl Detour {
-    /// Atomically replaces the diverted destinations; none removes the table. Returns whether that worked.
+    /// Atomically replaces the set of diverted destinations. An empty set removes the nftables table. Returns whether
+    /// that succeeded.
     pub(crate) async fn set(&self, destinations: &[(Ipv4Addr, u16)]) -> bool {
         let Self { table, port } = self;
         let mut script = format!("table ip {table}\ndelete table ip {table}\n");
@@ -25,7 +27,7 @@ impl Detour {
             let pairs: Vec<_> =
                 destinations.iter().map(|(address, port)| format!("{address} . {port}")).collect();
             let rule = format!("ip daddr . tcp dport {{ {} }} dnat to {PROXY}:{port}", pairs.join(", "));
-            // Before the rules of the endpoint (-110) and of Docker (-100).
+            // Priority -115 runs before the NAT rules of the task endpoint (-110) and of Docker (-100).
             let chain = |hook| format!("chain {hook} {{\ntype nat hook {hook} priority -115;\n{rule}\n}}\n");
             script += &format!("table ip {table} {{\n{}{}}}\n", chain("prerouting"), chain("output"));
         }

@@ -1,17 +1,16 @@
-//! How full a file system is.
+//! Measures the disk usage of a file system.
 
 use std::path::Path;
 
-/// How full a file system is.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskUse {
-    /// In all.
     pub total_bytes: u64,
-    /// Of which can be used.
+    /// The free space that unprivileged users can use.
     pub available_bytes: u64,
 }
 
-/// The file system that holds this path; none when there is no such path here.
+/// Returns the usage of the file system that holds `path`, or `None` if the path is not accessible on this host.
 pub(crate) fn of_path(path: &Path) -> Option<DiskUse> {
     let use_ = rustix::fs::statvfs(path).ok()?;
     Some(DiskUse {
@@ -23,7 +22,7 @@ pub(crate) fn of_path(path: &Path) -> Option<DiskUse> {
 // === impl DiskUse ===
 
 impl DiskUse {
-    /// How much of it is used, in percent.
+    /// Returns the percentage of the file system that is used.
     #[must_use]
     pub fn percent(&self) -> u64 {
         let used = self.total_bytes.saturating_sub(self.available_bytes);

@@ -1,9 +1,9 @@
-//! The endpoint that the containers of this instance ask: who they are, how much they use, their role's credentials,
-//! and protection of their task from scale-in. Here is where it is and what leads there; what it says is `crate::answers`.
+//! The task endpoint, from which containers get their metadata, stats, role credentials and scale-in protection. This
+//! module sets up its address and routing. Its HTTP handlers are in `crate::answers`.
 //!
-//! A path begins with an id that only its container was told. An id is made of the task, the container's position and a
-//! code over both under a key of this instance: nothing has to be kept of it, it is good for as long as the engine
-//! knows the task, and it survives a restart of the agent.
+//! A request path contains a secret id that only one container was given. The id consists of the task id, the
+//! container's index, and an HMAC of both under this instance's key. Ids therefore need no storage, stay valid while
+//! the agent knows the task, and survive an agent restart.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,38 +27,39 @@ use address::{Interface, PORT};
 use id::Ids;
 use redirect::Redirect;
 
-/// Holds [`Remembered`].
+/// The file that stores the endpoint's key and port, as a [`Remembered`].
 const FILE: &str = "endpoint.json";
 
-/// What an instance with an endpoint can do for tasks.
+/// The ECS capabilities that an instance advertises if it has a task endpoint.
 pub const CAPABILITIES: [&str; 2] =
     ["com.amazonaws.ecs.capability.task-iam-role", "com.amazonaws.ecs.capability.task-iam-role-network-host"];
 
-/// What containers are told of the endpoint.
+/// Creates the task endpoint URLs that containers are given, and verifies the ids in them.
 #[derive(Debug)]
 pub struct Endpoint {
     ids: Ids,
-    /// None: the standard one.
+    /// The port in the URLs that containers are given. `None` means the standard port, 80.
     port: Option<u16>,
 }
 
-/// An endpoint that has its address and is not served yet.
+/// A task endpoint whose address is set up and bound, but which does not serve requests yet.
 pub(crate) struct Opened {
     pub(crate) endpoint: Arc<Endpoint>,
-    /// Where it listens.
+    /// The endpoint's listening socket.
     pub(crate) listen: TcpListen,
     pub(crate) place: Place,
 }
 
-/// What leads containers to the endpoint.
+/// The host network configuration that routes containers to the task endpoint: an interface, a port redirect and
+/// firewall rules.
 pub(crate) struct Place {
     interface: Interface,
     redirect: Option<Redirect>,
-    /// On which it listens.
+    /// The port on which the endpoint listens.
     port: u16,
 }
 
-/// What is remembered between two runs of the agent.
+/// The endpoint's settings that are stored across agent restarts.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Remembered {
     key_hex: String,
@@ -67,7 +68,8 @@ struct Remembered {
     port: u16,
 }
 
-/// Takes the address. None, said once, where that is not possible: tasks run without an endpoint then.
+/// Sets up the endpoint's address and listens on it. On failure, logs the error and returns `None`, and tasks run
+/// without an endpoint.
 pub(crate) async fn open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Option<Opened> {
     match try_open(dir, instance_id, entropy).await {
         Ok(opened) => Some(opened),
@@ -101,7 +103,7 @@ async fn try_open(dir: &Path, instance_id: &str, entropy: &Entropy) -> Result<Op
     Ok(Opened { endpoint: Arc::new(Endpoint { ids, port: told }), listen, place })
 }
 
-/// The standard port is for one agent of a host.
+/// Redirects the standard port to `port` if that is the reserved [`PORT`], which only one agent on a host can have.
 async fn redirect_to(port: u16) -> Option<Redirect> {
     if port != PORT {
         return None;
@@ -120,7 +122,7 @@ fn recall(path: &Path) -> Option<Remembered> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Takes away what agents that are not there any more left of their endpoints.
+/// Removes the interfaces and firewall rules that agents which have exited left behind for their endpoints.
 pub(crate) async fn remove_left() -> Result<(), String> {
     redirect::remove().await;
     standby::switch(false).await;
@@ -131,7 +133,7 @@ pub(crate) async fn remove_left() -> Result<(), String> {
 // === impl Place ===
 
 impl Place {
-    /// Puts back what others take away. Never ends.
+    /// Restores the endpoint's interface and firewall rules whenever another process removes them. Never returns.
     pub(crate) async fn keep(&self) {
         let redirect = async {
             if let Some(redirect) = &self.redirect {
@@ -141,14 +143,14 @@ impl Place {
         tokio::join!(self.interface.keep(), redirect, admission::keep(self.port));
     }
 
-    /// Sends new connections to the standby, before the agent stops listening.
+    /// Diverts new connections to the standby credentials server, before the agent stops listening.
     pub(crate) async fn hand_over(&self) {
         if self.redirect.is_some() {
             standby::switch(true).await;
         }
     }
 
-    /// Gives it back.
+    /// Removes the endpoint's firewall rules, port redirect and interface.
     pub(crate) async fn remove(self) {
         admission::remove(self.port).await;
         if self.redirect.is_some() {
@@ -162,18 +164,18 @@ impl Place {
 // === impl Endpoint ===
 
 impl Endpoint {
-    /// The task and the container that an id in a path names, by its position.
+    /// Verifies a container id from a request path, and returns its task id and container index.
     pub(crate) fn container<'a>(&self, id: &'a str) -> Option<(&'a str, usize)> {
         self.ids.container(id)
     }
 
-    /// The task whose credentials an id in a path names.
+    /// Verifies a credentials id from a request path, and returns its task id.
     pub(crate) fn credentials<'a>(&self, id: &'a str) -> Option<&'a str> {
         self.ids.credentials(id)
     }
 
-    /// What a container finds in its environment. Of what its definition says itself only the endpoint's own addresses
-    /// are replaced.
+    /// Returns the environment variables that point the task's container at index `at` to the endpoint. They are the
+    /// only variables that override those of the container definition.
     #[must_use]
     pub fn environment(&self, task: &DesiredTask, at: usize) -> Vec<(&'static str, String)> {
         let base = self.base();
@@ -187,7 +189,8 @@ impl Endpoint {
             let path = format!("/v2/credentials/{}", self.ids.of_credentials(&task.id));
             environment.push(match self.port {
                 None => ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", path),
-                // Clients put the standard address before a relative one.
+                // AWS SDKs resolve a relative URI against the standard address and port, so another port needs the full
+                // URI.
                 Some(_) => ("AWS_CONTAINER_CREDENTIALS_FULL_URI", format!("{base}{path}")),
             });
         }

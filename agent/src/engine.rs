@@ -1,13 +1,13 @@
-//! The engine of one instance: it owns its tasks, and everything that happens to them passes through its one loop.
+//! The task engine of one instance: a single event loop that owns all its tasks and makes every change to them.
 //!
-//! Events, answers and wishes come in; operations go out. An operation never blocks the loop, so a slow stop or pull
-//! holds up nobody else. The engine keeps no plans: after anything changed it asks the task what is next, so the same
-//! code runs whether a task is launched, adopted or told to stop.
+//! The loop receives runtime events, operation results and requests from the session, and starts operations. Operations
+//! never block the loop, so a slow stop or pull delays no other task. The engine stores no plans: after every change it
+//! computes the task's next actions, so the same code handles launching, adopting and stopping a task.
 //!
 //! ```text
 //!  session ─ follow, confirm, acknowledge ─┐                ┌─ operations (pull, create, start, stop, record)
 //!  runtime ─ events ───────────────────────┼─► tasks ─ next ┤
-//!  operations ─ answers ───────────────────┘                └─► ledger, then outbox ─► session
+//!  operations ─ results ───────────────────┘                └─► ledger, then outbox ─► session
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -50,7 +50,7 @@ pub use parts::{Options, Parts};
 use handle::Message;
 use operation::{Answer, Created, Operator};
 
-/// The loop's own state.
+/// The state of the task engine's event loop.
 struct Loop {
     options: Options,
     ledger: Arc<Ledger>,
@@ -59,24 +59,25 @@ struct Loop {
     metrics: Arc<Metrics>,
     operator: Arc<Operator>,
     tasks: BTreeMap<String, Task>,
-    /// The task and the position of every container that exists.
+    /// The task id and container index of every existing container, by runtime id.
     by_runtime_id: HashMap<String, (String, usize)>,
     generation: u64,
     waiting: BTreeSet<String>,
-    /// When to ask tasks again, by moment.
+    /// Timers for re-evaluating tasks, as the due time in Unix milliseconds and the task id.
     wakes: BTreeSet<(i64, String)>,
     dirty: BTreeSet<String>,
     is_recording: bool,
     resync: resync::State,
-    /// See `Welcome.stale_reports`: those of tasks that are not known here.
+    /// The entries of `Welcome.stale_reports` for tasks that this agent does not know: the controllers' report version,
+    /// by task id.
     stale_reports: BTreeMap<String, u64>,
     operations: FuturesUnordered<BoxFuture<'static, Answer>>,
 }
 
-/// Why an engine ended.
+/// A fatal error of the task engine.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing may be done that cannot be remembered.
+    /// A write to the ledger failed. The engine must not take actions that it cannot record.
     #[error(transparent)]
     Ledger(#[from] ledger::Error),
 }
@@ -125,13 +126,13 @@ impl Loop {
                 () = token.cancelled() => return Ok(()),
                 // Cancel-safe: a message that is not received stays in the channel.
                 Some(message) = mailbox.recv() => self.receive(message),
-                // Cancel-safe: an answer that is not taken stays in the set.
+                // Cancel-safe: a result that is not taken stays in the set of operations.
                 Some(answer) = self.operations.next() => self.answer(answer)?,
                 // Cancel-safe: the stream keeps an event that is not taken.
                 Some(event) = events.next() => self.event(event),
-                // Cancel-safe: it is computed anew each time round.
+                // Cancel-safe: the wake time is recomputed in every iteration.
                 () = until(&clock, wake) => self.wake(),
-                // Cancel-safe: the moment is kept outside.
+                // Cancel-safe: the deadline is stored outside the future.
                 () = sleep_until(resync_at) => {
                     resync_at = tokio::time::Instant::now().checked_add(period);
                     self.resync();
@@ -147,7 +148,7 @@ impl Loop {
             Message::Acknowledge(reports) => self.acknowledge(reports),
             Message::Supersede(versions) => self.supersede(versions),
             Message::Snapshot(reply) => {
-                // Whoever asked may be gone.
+                // The caller may have stopped waiting.
                 let _ = reply.send(self.tasks.values().map(Task::report).collect());
             }
             Message::Active(reply) => {
@@ -227,7 +228,7 @@ impl Loop {
     fn event(&mut self, event: Event) {
         match event {
             Event::Resync => self.resync(),
-            // 137 may mean that it used too much memory: the runtime knows.
+            // Exit code 137 may be an out-of-memory kill, so inspect the container to find out.
             Event::Exited { runtime_id, exit_code: KILLED, at_ms } if !self.is_pause(&runtime_id) => {
                 self.operations.push(self.operator.inspect_kill(runtime_id, at_ms))
             }
@@ -249,7 +250,7 @@ impl Loop {
         }
     }
 
-    /// Whether nobody asked this container to end.
+    /// Returns whether this container's exit is unexpected, because its task is not being stopped.
     fn is_unasked(&self, runtime_id: &str) -> bool {
         let task = self.by_runtime_id.get(runtime_id).and_then(|(id, _)| self.tasks.get(id));
         task.is_some_and(|task| !task.is_stopping())
@@ -260,7 +261,7 @@ impl Loop {
         let Some((id, at)) = self.by_runtime_id.get(runtime_id).cloned() else { return };
         tracing::debug!(task = id, runtime_id, exit_code = exit.code, "container exited");
         self.advance_with(&id, |task, _| task.exited(at, exit));
-        // What it held may be what another waits for.
+        // Waiting tasks may fit now that the container has released its resources.
         self.admit_waiting();
     }
 
@@ -303,7 +304,8 @@ impl Loop {
                 self.is_recording = false;
                 let has_stopped = reports.iter().any(|report| report.stopped_at.is_some());
                 self.outbox.put(reports);
-                // A task can finish without any container exiting.
+                // A task can finish and free its resources without any container exiting, so re-check the waiting
+                // tasks.
                 if has_stopped {
                     self.admit_waiting();
                 }
@@ -321,7 +323,7 @@ impl Loop {
             task.created(at, runtime_id);
             address.into_iter().for_each(|address| task.addressed(address));
         });
-        // The permit goes on to the start of the same container, or is given back here.
+        // The launch permit is passed on to this container's start operation, or else released.
         self.advance_holding(&id, permit);
     }
 
@@ -356,7 +358,8 @@ impl Loop {
         self.advance_holding(id, None);
     }
 
-    /// Asks a task what is next, and begins it.
+    /// Computes a task's next actions and starts their operations. A start operation takes over the launch `permit`, if
+    /// there is one.
     fn advance_holding(&mut self, id: &str, mut permit: Option<OwnedSemaphorePermit>) {
         self.admit(id);
         let now = self.clock.unix_ms();
@@ -387,8 +390,8 @@ impl Loop {
         }
     }
 
-    /// Makes what changed durable, and only then something to send. While one write is under way the next changes
-    /// gather.
+    /// Writes the reports of changed tasks to the ledger. They are queued for sending only once they are durable.
+    /// Changes made during a write are batched into the next write.
     fn record(&mut self) {
         if self.is_recording {
             return;
@@ -424,7 +427,7 @@ async fn sleep_until(at: Option<tokio::time::Instant>) {
     }
 }
 
-/// Retries of an operation that the runtime did not answer.
+/// Returns the backoff for retrying calls to an unavailable container runtime.
 pub(crate) fn retries(entropy: &Entropy) -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(5), entropy.clone())
 }

@@ -1,12 +1,12 @@
-//! Faults that tasks inject into their own network: ports that swallow everything, packets that are late or lost.
+//! Network faults that tasks inject into their own network: blackholed ports, latency and packet loss.
 //!
 //! ```text
-//!  container ► endpoint ► request (an order, or a refusal) ► rules (steps) ► kernel, in the task's network namespace
+//!  container ► endpoint ► request (parse, validate) ► rules (plan steps) ► kernel, in the task's network namespace
 //! ```
 //!
-//! Nothing is remembered here: what runs is what the kernel has ([`rules`]). So a fault is found again after a restart of the
-//! agent. One of a task with an address of its own goes with the task's namespace. One of a task in the host's network is in a
-//! table that has the task's id in its name, and [`Faults::run`] takes that away once the task is not there any more.
+//! The agent stores no fault state. It reads the active faults from the kernel ([`rules`]), so they are found again
+//! after an agent restart. The faults of an `awsvpc` task disappear with its network namespace. Those of a `host` mode
+//! task are in an nftables table named after the task, which [`Faults::run`] removes once the task has stopped.
 
 use std::sync::Arc;
 
@@ -31,36 +31,37 @@ use request::{Fault, Subject};
 pub(crate) use request::{Order, parse, title};
 use rules::{Observed, Site, TABLES};
 
-/// What an instance can do for tasks whose definition has `enableFaultInjection`: all of it.
+/// The ECS capability of an instance that supports every fault type for tasks with `enableFaultInjection`.
 pub(crate) const CAPABILITY: &str = "ecs.capability.fault-injection";
 
-/// Characters of the instance's id in the names of tables: agents that share a host leave each other's alone.
+/// The number of characters of the instance id in nftables table names. The id keeps agents on the same host from
+/// touching each other's tables.
 const ID_CHARACTERS: usize = 8;
 
-/// The faults of an instance's tasks.
+/// Starts, stops and cleans up the network faults of an instance's tasks.
 pub(crate) struct Faults {
-    /// What the names of this instance's tables begin with.
+    /// The name prefix of this instance's nftables tables.
     prefix: String,
     pauses: Arc<Pauses>,
     controllers: Arc<Controllers>,
-    /// Whoever changes faults has it, to the end of the change.
+    /// A lock that is held for the whole of each change to the faults.
     turn: Arc<Mutex<()>>,
-    /// There may be faults in the host's own network.
+    /// Wakes the cleanup loop when there may be faults in the host's network namespace.
     begun: Notify,
 }
 
-/// Why an order is not carried out.
+/// The reason why a fault request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Packets are late or lost already, and one of both is the most.
+    /// A latency or packet loss fault is already running, and only one is allowed at a time. Holds the type of the
+    /// running fault.
     Running(&'static str),
-    /// It took too long.
     TimedOut,
-    /// For the log.
+    /// An internal error. The message is logged, and not returned to the client.
     Failed(String),
 }
 
-/// Whether this host can do all of it: it does, in a network that is gone afterwards.
+/// Checks that this host supports fault injection, by injecting test faults in a temporary network namespace.
 pub(crate) async fn check() -> Result<(), String> {
     let trial = || async {
         kernel::carry_out(&rules::trial()).await?;
@@ -72,7 +73,7 @@ pub(crate) async fn check() -> Result<(), String> {
     Namespace::New.run(trial).await
 }
 
-/// Removes the faults of all agents of this host from its own network.
+/// Removes the faults of all agents on this host from the host's network namespace.
 pub(crate) async fn remove_all() -> Result<(), String> {
     let observed = kernel::observe().await?;
     kernel::carry_out(&rules::sweep(&observed, |_| false)).await
@@ -87,7 +88,8 @@ impl Faults {
         Self { prefix, pauses, controllers, turn: Arc::default(), begun: Notify::new() }
     }
 
-    /// Does what a container of this task asks for; what ECS calls the state of the fault after it.
+    /// Executes a fault request from a container of `task`. Returns the fault's resulting status as ECS names it, such
+    /// as `running`.
     pub(crate) async fn carry_out(&self, task: &DesiredTask, order: Order) -> Result<&'static str, Refusal> {
         let in_host = task.definition.network_mode() == ecs::NetworkMode::Host;
         let namespace = if in_host {
@@ -111,15 +113,15 @@ impl Faults {
         done.map_err(Refusal::Failed)?
     }
 
-    /// Ends the faults in the host's own network whose tasks are not there any more, until the shutdown. Those of tasks that are
-    /// there stay.
+    /// Removes the faults that stopped tasks left in the host's network namespace, until shutdown. The faults of active
+    /// tasks stay.
     pub(crate) async fn run(&self, engine: engine::Handle, token: CancellationToken) {
         let mut told = String::new();
         loop {
             let are_left = match self.sweep(&engine).await {
                 Ok(are_left) => are_left,
                 Err(error) => {
-                    // The same again says nothing new.
+                    // Do not log the same error repeatedly.
                     if error != told {
                         tracing::info!(error, "cannot check the host's network for leftover injected faults");
                         told = error;
@@ -130,18 +132,20 @@ impl Faults {
             let next = async {
                 if are_left { tokio::time::sleep(FAULT_PERIOD).await } else { self.begun.notified().await }
             };
-            // Cancel-safe: what is not taken now is looked for when the agent starts again.
+            // Cancel-safe: leftover faults are found again when the agent next starts.
             if token.run_until_cancelled(next).await.is_none() {
                 return;
             }
         }
     }
 
-    /// Whether there are faults of this instance's tasks in the host's own network.
+    /// Removes the faults of stopped tasks from the host's network namespace. Returns whether it found any faults of
+    /// this instance's tasks there.
     async fn sweep(&self, engine: &engine::Handle) -> Result<bool, String> {
         let _turn = self.turn.lock().await;
         let observed = kernel::observe().await?;
-        // After the look: whoever has a fault was there before it.
+        // Query the active tasks after reading the kernel state, so that the result includes any running task whose
+        // fault was seen.
         let Some(active) = engine.active().await else { return Ok(true) };
         let is_wanted = |table: &str| {
             table.strip_prefix(&self.prefix).is_none_or(|task_id| active.tasks.contains(task_id))
@@ -155,7 +159,8 @@ impl Faults {
     }
 }
 
-/// Carries an order out in the namespace in which it is called. The turn ends with it, whether or not somebody waits.
+/// Executes `order` in the current network namespace, with a timeout. Holds the lock `turn` until the work ends, even
+/// if the caller has stopped waiting.
 async fn within_time(site: Site, order: Order, turn: OwnedMutexGuard<()>) -> Result<&'static str, Refusal> {
     let done = timeout(FAULT_TIMEOUT, carry_out(site, order)).await;
     drop(turn);
@@ -183,7 +188,8 @@ async fn carry_out(mut site: Site, order: Order) -> Result<&'static str, Refusal
     }
 }
 
-/// Whether nothing is to be done for a fault that is asked for. Of impairments ECS has one at a time, and refuses a second.
+/// Returns whether the requested fault is already running. As in ECS, only one latency or packet loss fault can run at
+/// a time, and a second is rejected.
 fn is_running(fault: &Fault, observed: &Observed) -> Result<bool, Refusal> {
     match fault {
         Fault::BlackholePort { .. } => Ok(observed.runs(fault.subject())),
@@ -196,7 +202,8 @@ fn is_running(fault: &Fault, observed: &Observed) -> Result<bool, Refusal> {
 async fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Result<(), String> {
     let begun = kernel::carry_out(&rules::begin(fault, site, observed)).await;
     if begun.is_err() {
-        // Half a fault is none; what cannot be taken away now is when the next one begins, or the task ends.
+        // Roll back the partly applied fault. If that fails, the rest is removed when the next fault starts or the task
+        // ends.
         if let Ok(half) = kernel::observe().await {
             let _ = kernel::carry_out(&rules::end(fault.subject(), &half)).await;
         }

@@ -1,7 +1,7 @@
-//! File systems of the network: what an `efsVolumeConfiguration` leads to where there is no EFS.
+//! Maps a volume's `efsVolumeConfiguration` to an NFS mount, since there is no real EFS.
 //!
-//! A definition names a file system as AWS does, `fs-…`. An agent is told which NFS server that is; a name that is not
-//! of this form is the server's own.
+//! A task definition names a file system by its AWS id, `fs-…`, and the agent's configuration gives the NFS server for
+//! that id. Any other name is used as the server's host name.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,31 +10,33 @@ use std::str::FromStr;
 use berth_proto::ecs::v1 as ecs;
 use serde::{Deserialize, Serialize};
 
-/// How EFS is mounted, which suits other servers too.
-/// Source: Amazon EFS user guide, "Recommended NFS mount options", without its `noresvport`: servers refuse clients at
-/// ports above 1023 unless their exports say `insecure`.
+/// The NFS mount options recommended for EFS, which suit other servers too. Source: Amazon EFS user guide, "Recommended
+/// NFS mount options". Its `noresvport` is omitted, because servers reject client ports above 1023 unless their exports
+/// are marked `insecure`.
 const OPTIONS: &str = "nfsvers=4.1,rsize=1048576,wsize=1048576,hard,timeo=600,retrans=2";
-/// Begins the id of a file system of AWS.
+/// The prefix of an EFS file system id.
 const ID_PREFIX: &str = "fs-";
-/// Says that whatever is between this host and the server is encrypted already. It is not an option of NFS.
+/// A pseudo mount option which declares that the network between this host and the NFS server is already encrypted. It
+/// is not passed to NFS.
 const PROTECTED: &str = "protected";
 
-/// Where a file system is: `SERVER:/PATH[,OPTION...]`, the options being those of mount.nfs.
+/// The location of an NFS export, written as `SERVER:/PATH[,OPTION...]` with the options of mount.nfs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct FileSystem {
-    /// Name or address.
+    /// The NFS server's host name or IP address.
     pub server: String,
-    /// What it exports; begins with a slash.
+    /// The exported path, which begins with a slash.
     pub path: String,
-    /// Over the usual ones.
+    /// Mount options that extend or override the defaults.
     pub options: Vec<String>,
 }
 
-/// File systems by their ids, `fs-ID` or, for an access point of one, `fs-ID/fsap-ID`.
+/// NFS exports by file system id: `fs-ID`, or `fs-ID/fsap-ID` for an access point.
 pub type FileSystems = BTreeMap<String, FileSystem>;
 
-/// What Docker's own driver is told to mount the file system of a volume, or why that cannot be done.
+/// Returns the options with which Docker's `local` volume driver mounts an EFS volume over NFS. Fails if the file
+/// system is not configured, or lacks the encryption that the volume requires.
 pub fn driver_options(
     volume: &ecs::EfsVolumeConfiguration,
     known: &FileSystems,

@@ -1,15 +1,16 @@
-//! FireLens: one container of a task, the router, gets the logs of the others, and sends them where their options say.
+//! FireLens: one container of a task, the log router, receives the logs of the other containers and forwards them as
+//! their log options specify.
 //!
-//! The others log through Docker's driver `fluentd` into a socket that the router listens at; what the router does with
-//! it stands in a configuration that is written for it here, for Fluent Bit or Fluentd. Source: ECS developer guide,
-//! "Send Amazon ECS logs to an AWS service or AWS Partner" and its examples of generated configurations.
+//! The other containers use Docker's `fluentd` log driver to write to a socket on which the router listens. This module
+//! generates the router's Fluent Bit or Fluentd configuration. Source: ECS developer guide, "Send Amazon ECS logs to an
+//! AWS service or AWS Partner" and its examples of generated configurations.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use berth_proto::ecs::v1 as ecs;
 
-/// What an agent can do that can give a router its files.
+/// The FireLens capabilities that an agent advertises if it can mount files into a log router.
 pub const CAPABILITIES: [&str; 4] = [
     "ecs.capability.firelens.fluentd",
     "ecs.capability.firelens.fluentbit",
@@ -17,68 +18,68 @@ pub const CAPABILITIES: [&str; 4] = [
     "ecs.capability.firelens.options.config.s3",
 ];
 
-/// The driver's name in a task definition.
+/// The name of the FireLens log driver in a task definition.
 pub const DRIVER: &str = "awsfirelens";
-/// Where the router sees the folder of its socket.
+/// The directory of the log router's socket, inside the router's container.
 pub const SOCKET_FOLDER: &str = "/var/run";
-/// The socket in it.
+/// The file name of the log router's socket.
 pub const SOCKET: &str = "fluent.sock";
-/// Where a router listens for those that send records themselves.
+/// The TCP port on which a log router accepts records that applications send to it directly.
 pub const PORT: u16 = 24_224;
 
-/// Where health checks ask Fluent Bit, and the tag of what they say. Source: the ECS agent's `firelens` package.
+/// The port on which Fluent Bit accepts health checks, and the tag of their records. Source: the ECS agent's `firelens`
+/// package.
 const HEALTH_PORT: u16 = 8_877;
 const HEALTH: &str = "firelens-healthcheck";
 
-/// Options of a container's log that are for Docker or for filters, and not for the router's output.
+/// The log options that configure Docker or the router's filters, and are not passed to the router's output.
 const BUFFER_LIMIT: &str = "log-driver-buffer-limit";
 const INCLUDE: &str = "include-pattern";
 const EXCLUDE: &str = "exclude-pattern";
 
-/// What the configuration of a router says of its task.
+/// The task metadata that a log router adds to every record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// Name of the cluster.
+    /// The name of the task's cluster.
     pub cluster: String,
-    /// ARN of the task.
     pub task_arn: String,
-    /// `FAMILY:REVISION`.
+    /// The task definition, as `FAMILY:REVISION`.
     pub definition: String,
 }
 
-/// Where a router can be reached by the network.
+/// The containers that can reach a log router over TCP, which determines its listen address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// By containers that share its network.
+    /// Containers in the router's network namespace. The router listens on loopback.
     Inside,
-    /// By containers that have a link to it.
+    /// Containers that are linked to the router. The router listens on all its addresses.
     Linked,
-    /// Not at all: its host's ports are not for this.
+    /// No container. The router does not listen on TCP, because it must not occupy a port of the host.
     Nobody,
 }
 
-/// Lines of a part of a configuration: names and values.
+/// The key-value pairs of one section of a log router's configuration.
 type Entries = Vec<(String, String)>;
 
-/// The container that routes, and its position.
+/// Returns the index and definition of the task's FireLens log router, if it has one.
 #[must_use]
 pub fn router(containers: &[ecs::ContainerDefinition]) -> Option<(usize, &ecs::ContainerDefinition)> {
     containers.iter().enumerate().find(|(_, container)| container.firelens_configuration.is_some())
 }
 
-/// The log configuration of a container whose log is routed.
+/// Returns the container's log configuration if it uses the FireLens log driver.
 #[must_use]
 pub fn routed(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
     container.log_configuration.as_ref().filter(|log| log.log_driver() == ecs::LogDriver::Awsfirelens)
 }
 
-/// Where a router expects its configuration.
+/// Returns the path at which the log router reads its configuration, inside its container.
 #[must_use]
 pub fn path(router: &ecs::ContainerDefinition) -> &'static str {
     if is_fluentd(router) { "/fluentd/etc/fluent.conf" } else { "/fluent-bit/etc/fluent-bit.conf" }
 }
 
-/// What Docker is told of a container whose log is routed: to write into this socket.
+/// Returns the options of Docker's `fluentd` log driver that send a container's logs to the router's `socket`.
 #[must_use]
 pub fn driver_options(
     container: &str,
@@ -89,7 +90,7 @@ pub fn driver_options(
     let limit = log.options.get(BUFFER_LIMIT).map(|limit| ("fluentd-buffer-limit", limit.clone()));
     let options = [
         ("fluentd-address", format!("unix://{socket}")),
-        // A router that is slow or away holds nobody up.
+        // Connect asynchronously, so that a slow or unavailable log router does not block the container.
         ("fluentd-async", "true".to_owned()),
         ("fluentd-sub-second-precision", "true".to_owned()),
         ("tag", format!("{container}-firelens-{task_id}")),
@@ -97,14 +98,15 @@ pub fn driver_options(
     options.into_iter().chain(limit).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// The variable of the router that has the value of a secret option of the container at this position.
+/// Returns the name of the log router's environment variable that holds a secret log option of the container at index
+/// `position`.
 #[must_use]
 pub fn variable(option: &str, position: usize) -> String {
     let name = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
     format!("{}_{position}", option.chars().map(name).collect::<String>())
 }
 
-/// The configuration of a task's router; none when it has none.
+/// Generates the configuration of a task's log router, or returns `None` if the task has no router.
 #[must_use]
 pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, reach: Reach) -> Option<String> {
     let (_, router) = router(containers)?;
@@ -129,7 +131,8 @@ pub fn configuration(containers: &[ecs::ContainerDefinition], about: &About, rea
     Some(write(containers, bind, &records, include))
 }
 
-/// Where a router finds its configuration file from S3, if it has one. Source: the ECS agent's `firelens` package.
+/// Returns the path inside the log router's container of its configuration file from S3, if it has one. Source: the ECS
+/// agent's `firelens` package.
 #[must_use]
 pub fn external_path(router: &ecs::ContainerDefinition) -> Option<&'static str> {
     berth_model::s3::view::router_file(router)?;
@@ -141,7 +144,8 @@ fn is_fluentd(router: &ecs::ContainerDefinition) -> bool {
     configuration.is_some_and(|router| router.r#type() == ecs::FirelensConfigurationType::Fluentd)
 }
 
-/// What the output of a container's log is told, its secrets by the names of variables.
+/// Returns the settings of the router's output for one container. Secret options are references to environment
+/// variables.
 fn output(position: usize, log: &ecs::LogConfiguration, variable_text: fn(&str) -> String) -> Entries {
     let is_for_the_output = |name: &str| ![BUFFER_LIMIT, INCLUDE, EXCLUDE].contains(&name);
     let options = log.options.iter().filter(|(name, _)| is_for_the_output(name));
@@ -152,12 +156,12 @@ fn output(position: usize, log: &ecs::LogConfiguration, variable_text: fn(&str) 
     options.map(|(name, value)| (name.clone(), line(value))).chain(secrets).collect()
 }
 
-/// A value ends with its line.
+/// Replaces control characters with spaces, so that a value cannot add lines to the configuration.
 fn line(value: &str) -> String {
     value.chars().map(|char| if char.is_control() { ' ' } else { char }).collect()
 }
 
-/// Every container whose log is routed: its position, its name, its log.
+/// Returns the index, name and log configuration of every container that uses the FireLens log driver.
 fn sources(
     containers: &[ecs::ContainerDefinition],
 ) -> impl Iterator<Item = (usize, &str, &ecs::LogConfiguration)> {
@@ -174,12 +178,12 @@ fn fluent_bit(
     let mut text = String::new();
     let entry = |name: &str, value: &str| (name.to_owned(), line(value));
     let socket = format!("{SOCKET_FOLDER}/{SOCKET}");
-    // What AWS recommends as the router's health check speaks to this.
+    // The health check that AWS recommends for the log router connects to this input.
     let port = HEALTH_PORT.to_string();
     let health =
         [entry("Name", "tcp"), entry("Listen", "127.0.0.1"), entry("Port", &port), entry("Tag", HEALTH)];
     section(&mut text, "INPUT", health);
-    // A destination that is slow does not take the memory of the host.
+    // Limit the buffer, so that a slow destination cannot exhaust the host's memory.
     let limit = || entry("Mem_Buf_Limit", "25MB");
     section(&mut text, "INPUT", [entry("Name", "forward"), entry("unix_path", &socket), limit()]);
     if let Some(bind) = bind {
@@ -206,7 +210,7 @@ fn fluent_bit(
     section(&mut text, "OUTPUT", [entry("Name", "null"), entry("Match", HEALTH)]);
     for (position, container, log) in sources(containers) {
         let mut entries = output(position, log, |variable| format!("${{{variable}}}"));
-        // Without a name there is nothing to send to: what the included file says is all.
+        // Without a `Name` option there is no output plugin, and only the included file can define outputs.
         if entries.iter().any(|(name, _)| name.eq_ignore_ascii_case("name")) {
             entries.push(entry("Match", &format!("{container}-firelens*")));
             section(&mut text, "OUTPUT", entries);

@@ -22,12 +22,12 @@ use crate::limits::{PROXY_TIMEOUT, RUNTIME_TIMEOUT};
 use crate::pause::Pauses;
 use crate::runtime::Runtime;
 
-/// The pause between two checks.
+/// The interval between health checks.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Successes in a row, each within half the timeout, that end an impairment.
+/// The number of consecutive successful checks, each within half the timeout, that end an impairment.
 const HEALTHY_THRESHOLD: u32 = 3;
 
-/// The current results.
+/// The current results of the host's health checks.
 #[derive(Debug, Default)]
 pub struct Health {
     current: Mutex<HostHealth>,
@@ -37,7 +37,8 @@ pub struct Health {
 // === impl Health ===
 
 impl Health {
-    /// Runs the checks until the shutdown. `deployment` identifies the proxy.
+    /// Spawns the health checks, which run until shutdown. `deployment` identifies the installation whose proxy is
+    /// checked.
     pub(crate) fn start(
         self: &Arc<Self>,
         runtime: Arc<dyn Runtime>,
@@ -60,14 +61,14 @@ impl Health {
         *self.current.lock()
     }
 
-    /// Why this host gets no new tasks, as an error.
+    /// Returns an error with the reason if this host is impaired and gets no new tasks.
     pub(crate) fn readiness(&self) -> Result<(), String> {
         Checks::from(self.current())
             .impairment()
             .map_or(Ok(()), |impairment| Err(impairment.message().to_owned()))
     }
 
-    /// The session loop has sent a heartbeat or tried to connect.
+    /// Records that the session loop has sent a heartbeat or tried to connect.
     pub(crate) fn note_progress(&self) {
         self.progress.notify_one();
     }
@@ -97,7 +98,7 @@ impl Health {
     }
 
     async fn check_proxy(&self, deployment: &str) {
-        // A host need not have a proxy.
+        // A host need not have a proxy, so start monitoring only once one appears.
         while presence::check(deployment, INTERVAL).await == Status::Absent {
             sleep(INTERVAL).await;
         }
@@ -129,15 +130,16 @@ impl Health {
     }
 }
 
-/// One stuck container does not impair the host: a test container shows whether all of them are stuck. The test is repeated
-/// until it passes, because a stall also ends when the stuck calls time out.
+/// Returns whether the runtime can start containers. During a stall, `trial` starts a test container, so that a single
+/// stuck container does not impair the host. The trial is repeated until it passes, because a stall also ends when the
+/// stuck calls merely time out.
 async fn can_start(is_stalled: bool, needs_trial: &AtomicBool, trial: impl Future<Output = bool>) -> bool {
     let passed = !(is_stalled || needs_trial.load(Ordering::Relaxed)) || trial.await;
     needs_trial.store(!passed, Ordering::Relaxed);
     passed
 }
 
-/// Repeats `check` for ever, and tells `report` whether the component is impaired.
+/// Runs `check` in an endless loop, and calls `report` with whether the component is impaired.
 async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> F, report: impl Fn(bool)) {
     let mut successes = 0;
     loop {
@@ -146,7 +148,7 @@ async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> 
                 sleep(INTERVAL).await;
             }
         });
-        // Counted in steps, so that time in which the agent itself was suspended does not count.
+        // Count the wait in steps, so that time during which the agent itself was suspended is excluded.
         let mut waited = Duration::ZERO;
         while timeout(INTERVAL, &mut success).await.is_err() {
             waited += INTERVAL;
@@ -166,7 +168,8 @@ async fn monitor<F: Future<Output = bool>>(limit: Duration, check: impl Fn() -> 
 mod tests {
     use super::*;
 
-    /// The changes of status when the checks take these many seconds. A negative number is an error.
+    /// Returns the changes of the impaired status when successive checks take the seconds in `script`. A negative
+    /// number is a failed check.
     async fn changes(script: &[i64]) -> Vec<bool> {
         let (script, seen) = (Mutex::new(script.iter().copied()), Mutex::new(vec![false]));
         let check = || async {

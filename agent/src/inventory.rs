@@ -1,4 +1,4 @@
-//! What an instance offers: resources without what the host keeps for itself, and attributes.
+//! Computes what an instance offers to tasks: its resources minus those reserved for the system, and its attributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,57 +10,57 @@ use crate::runtime::Host;
 
 mod gpu;
 
-/// CPU units of a core.
+/// The number of CPU units in one core.
 const CPU_UNITS_PER_CORE: u32 = 1_024;
 
-/// What the operator says of the instance.
+/// The instance properties that the operator configured.
 #[derive(Clone, Debug, Default)]
 pub struct Declared {
-    /// Name of the cluster.
+    /// The name of the ECS cluster that the instance joins.
     pub cluster: String,
-    /// Name of the host, for people.
+    /// The host's display name.
     pub host_name: String,
-    /// Availability zone; none when there are no zones.
+    /// The availability zone, if zones are used.
     pub zone: Option<String>,
-    /// Attributes by name.
+    /// Custom attributes, by name.
     pub attributes: BTreeMap<String, String>,
-    /// Instead of what the host has.
+    /// Overrides the host's detected CPU units.
     pub cpu_units: Option<u32>,
-    /// Instead of what the host has.
+    /// Overrides the host's detected memory.
     pub memory_mib: Option<u32>,
-    /// What the host keeps for itself.
+    /// CPU units reserved for the system.
     pub reserved_cpu_units: u32,
-    /// What the host keeps for itself.
+    /// Memory reserved for the system.
     pub reserved_memory_mib: u32,
-    /// Instead of what the host has.
+    /// Overrides the host's detected disk size.
     pub disk_mib: Option<u32>,
-    /// What the host keeps for itself.
+    /// Disk space reserved for the system.
     pub reserved_disk_mib: u32,
-    /// What the host keeps for itself.
+    /// TCP ports reserved for the system.
     pub reserved_ports: BTreeSet<u16>,
-    /// What the host keeps for itself.
+    /// UDP ports reserved for the system.
     pub reserved_ports_udp: BTreeSet<u16>,
 }
 
-/// What an instance offers.
+/// The resources and attributes that an instance registers with the controllers.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
-    /// Name of the cluster.
+    /// The name of the ECS cluster that the instance joins.
     pub cluster: String,
-    /// Name of the host, for people.
+    /// The host's display name.
     pub host_name: String,
-    /// Without what the host keeps for itself.
+    /// The resources available to tasks, excluding those reserved for the system.
     pub capacity: Capacity,
-    /// What the operator said, what the host is, and what its runtime can do.
+    /// The custom attributes, the host's properties, and the capabilities of its container runtime.
     pub attributes: Vec<ecs::Attribute>,
-    /// Of the agent and of the runtime.
+    /// The versions of the agent and the container runtime.
     pub version_info: ecs::VersionInfo,
 }
 
 // === impl Inventory ===
 
 impl Inventory {
-    /// What this host offers.
+    /// Combines the operator's settings with the detected properties of the host.
     #[must_use]
     pub fn new(declared: &Declared, host: &Host) -> Self {
         let cpu_units = declared.cpu_units.unwrap_or_else(|| host.cpus.saturating_mul(CPU_UNITS_PER_CORE));
@@ -88,7 +88,7 @@ impl Inventory {
         }
     }
 
-    /// The resources as ECS has them.
+    /// Returns the instance's capacity as ECS `Resource` values.
     #[must_use]
     pub fn resources(&self) -> Vec<ecs::Resource> {
         let amount = |name: &str, amount: u32| ecs::Resource {

@@ -17,25 +17,27 @@ use crate::program;
 
 pub mod guard;
 
-/// The lease. The default has no guard: simulated containers end with their agent.
+/// The host's lease for running `atMostOne` tasks. The default value has no guard process, because simulated containers
+/// end with their agent.
 #[derive(Debug, Default)]
 pub struct Lease {
     expires_at: watch::Sender<Duration>,
     guard: Option<Guarded>,
 }
 
-/// What the guard process needs.
+/// The arguments of the guard process that enforces the lease.
 #[derive(Clone, Debug)]
 pub struct Guarded {
-    /// The file with the expiry. The guard holds a lock on it.
+    /// The file that holds the lease's expiry time. The guard process holds a lock on it.
     pub file: PathBuf,
-    /// The address of the container engine.
+    /// The address of the Docker daemon.
     pub docker_host: String,
-    /// The instance whose containers it stops.
+    /// The container instance whose containers the guard process stops.
     pub instance_id: String,
 }
 
-/// The time since boot. All processes share it, nobody can set it, and it includes a suspend.
+/// Returns the time since boot. This clock is shared by all processes, cannot be set, and includes time spent
+/// suspended.
 pub(crate) fn now() -> Option<Duration> {
     let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
     Duration::try_from_secs_f64(uptime.split(' ').next()?.parse().ok()?).ok()
@@ -44,13 +46,13 @@ pub(crate) fn now() -> Option<Duration> {
 // === impl Lease ===
 
 impl Lease {
-    /// An expired lease.
+    /// Creates a lease that is initially expired.
     #[must_use]
     pub fn new(guard: Option<Guarded>) -> Self {
         Self { expires_at: watch::Sender::default(), guard }
     }
 
-    /// A controller granted the request that was sent at this time.
+    /// Extends the lease after a controller has granted the request that was sent at `requested_at`.
     pub(crate) async fn renew(&self, requested_at: Duration) -> io::Result<()> {
         let expires_at = requested_at + DURATION;
         if let Some(guard) = self.guard.clone() {
@@ -60,7 +62,8 @@ impl Lease {
         Ok(())
     }
 
-    /// Waits a while for a lease with enough time left to start a container. Returns whether there is one.
+    /// Waits up to one lease duration for a lease with enough time left to start a container. Returns whether there is
+    /// one.
     pub(crate) async fn is_held(&self) -> bool {
         let mut expiry = self.expires_at.subscribe();
         let held = expiry.wait_for(|expires_at| now().is_some_and(|now| *expires_at > now + DURATION / 2));
@@ -71,9 +74,9 @@ impl Lease {
 // === impl Guarded ===
 
 impl Guarded {
-    /// Writes the expiry, and starts the guard unless it is running.
+    /// Writes the lease's expiry to the file, and starts the guard process unless it is already running.
     fn extend(&self, expires_at: Duration) -> io::Result<()> {
-        // In place, so that it works on a full disk.
+        // Overwrite the file in place, so that this works on a full disk.
         let file = File::options().write(true).create(true).truncate(false).open(&self.file)?;
         file.write_all_at(&expires_at.as_secs().to_le_bytes(), 0)?;
         match file.try_lock() {
@@ -83,7 +86,8 @@ impl Guarded {
         }
         let mut guard = tokio::process::Command::new(program::own_path()?);
         guard.arg(guard::COMMAND).arg(&self.file).args([&self.docker_host, &self.instance_id]);
-        // It inherits the lock as its standard input. Its own process group shields it from signals to the agent.
+        // The guard inherits the locked file as its standard input. A separate process group shields it from signals
+        // sent to the agent.
         guard.stdin(file).stdout(Stdio::null()).process_group(0).spawn().map(drop)
     }
 }

@@ -1,11 +1,12 @@
-//! The agent's durable memory: who it is, the manifest it accepted last, and what it has reported of every task.
+//! The ledger is the agent's durable state: the instance's identity, the last accepted manifest, and the latest report
+//! of every task.
 //!
-//! What holds true:
-//! * A manifest is judged ([`rules`]), then on disk, and only then seen by anybody else.
-//! * A report is on disk before it is sent, so a version is never given twice to different content, and a task that was
-//!   reported as stopped is never launched again.
-//! * What the ledger lacks after a crash is only what nobody was told; the runtime's own list of containers, with
-//!   our labels on them, has it.
+//! Invariants:
+//! * A manifest is validated ([`rules`]) and written to disk before any other component sees it.
+//! * A report is on disk before it is sent, so a version number is never reused for different content, and a task that
+//!   was reported as stopped is never launched again.
+//! * A crash only loses changes that were never reported. They are recovered from the runtime's list of containers and
+//!   their labels.
 
 use std::sync::Arc;
 
@@ -25,125 +26,117 @@ pub mod rules;
 
 use rules::Judgement;
 
-/// What went wrong with the ledger's storage. Without it an agent must not act.
+/// A failure of the ledger's storage. An agent must not act without its ledger.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The directory could not be opened.
     #[error("open the ledger at {path}")]
     Open {
-        /// Where it is.
         path: String,
-        /// Why.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A record could not be read.
     #[error("read {what} from the ledger")]
     Read {
-        /// The kind of record.
+        /// The kind of record that could not be read.
         what: &'static str,
-        /// Why.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A change could not be made durable.
     #[error("write {what} to the ledger")]
     Write {
-        /// The kind of record.
+        /// The kind of record that could not be written.
         what: &'static str,
-        /// Why.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// An image that this agent, and nobody else, brought to the host.
+/// An image that this agent itself pulled to the host, and may therefore remove.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PulledImage {
-    /// As the task definition names it.
+    /// The image reference, as the task definition writes it.
     pub reference: String,
-    /// When it was pulled first.
+    /// When the image was first pulled.
     pub pulled_at_ms: i64,
-    /// When a task used it last.
+    /// When a task last used the image.
     pub used_at_ms: i64,
 }
 
-/// Where logs go. How far they are differs.
+/// A destination of container logs. Shipping progress is tracked separately for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum LogDestination {
-    /// The controllers.
+    /// The log archive on the controllers.
     #[default]
     Archive,
-    /// Somebody's OpenTelemetry collector.
+    /// An external OpenTelemetry collector.
     Collector,
 }
 
-/// How far the log of a container was sent.
+/// The position up to which a container's log has been shipped to one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LogProgress {
-    /// The container.
+    /// The container's id in the container runtime.
     pub runtime_id: String,
-    /// To whom.
     #[serde(default)]
     pub destination: LogDestination,
-    /// The moment of the last event that arrived, in nanoseconds since 1970.
+    /// The timestamp of the last delivered log event, in nanoseconds since the Unix epoch.
     pub position_ns: i64,
-    /// The container ended, and there is no more of it.
+    /// Whether the container has exited and all its log events were shipped.
     pub is_done: bool,
 }
 
-/// What a store holds when it is opened.
+/// The records that a ledger's store holds when it is opened.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// What proves that the instance is this one; empty before the first start.
+    /// The secret that proves the instance's identity. Empty before the agent's first start.
     pub proof: String,
-    /// Generation of the manifest.
+    /// The generation of the last accepted manifest.
     pub generation: u64,
     /// The tasks of the manifest.
     pub tasks: Vec<wire::ManifestTask>,
-    /// The last report of every task that is not forgotten.
+    /// The latest report of every task that the agent still tracks.
     pub reports: Vec<wire::TaskReport>,
     /// Images that the agent pulled.
     pub images: Vec<PulledImage>,
-    /// Where the controllers were when one last told.
+    /// The controller addresses that a controller last sent.
     pub controllers: Vec<String>,
-    /// How far logs were sent.
+    /// The shipping progress of each container's log.
     pub logs: Vec<LogProgress>,
 }
 
-/// Where a ledger keeps its records. A method returns when the change survives a power loss.
+/// The storage backend of a ledger. A write method returns only once its change would survive a power loss.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// Whether there is room for the records of new tasks.
+    /// Returns whether there is enough disk space for the records of new tasks.
     fn has_room(&self) -> bool {
         true
     }
-    /// Everything there is.
+    /// Reads all records.
     fn load(&self) -> Result<Stored, Error>;
-    /// Keeps what the id of the instance is made from.
+    /// Stores the secret from which the instance id is derived.
     async fn put_proof(&self, proof: &str) -> Result<(), Error>;
-    /// Moves the manifest to another generation, in one piece.
+    /// Atomically updates the manifest's tasks and generation.
     async fn put_manifest(
         &self,
         generation: u64,
         changed: Vec<wire::ManifestTask>,
         removed: Vec<String>,
     ) -> Result<(), Error>;
-    /// Keeps the newest reports of tasks.
+    /// Stores the latest reports of tasks.
     async fn put_reports(&self, reports: Vec<Arc<wire::TaskReport>>) -> Result<(), Error>;
-    /// Forgets tasks.
+    /// Removes the reports of these tasks.
     async fn remove_reports(&self, task_ids: Vec<String>) -> Result<(), Error>;
-    /// Keeps what is known of an image.
+    /// Stores the record of a pulled image.
     async fn put_image(&self, image: PulledImage) -> Result<(), Error>;
-    /// Forgets an image.
+    /// Removes the record of a pulled image.
     async fn remove_image(&self, reference: &str) -> Result<(), Error>;
-    /// Keeps where the controllers are.
+    /// Stores the controller addresses.
     async fn put_controllers(&self, addresses: Vec<String>) -> Result<(), Error>;
-    /// Keeps how far logs were sent, and forgets those of containers that are gone.
+    /// Stores the log shipping positions in `changed`, and removes those in `gone`, whose containers were deleted.
     async fn put_logs(&self, changed: Vec<LogProgress>, gone: Vec<LogProgress>) -> Result<(), Error>;
 }
 
-/// The ledger of one instance.
+/// The durable state of one instance: its identity, its manifest and its task reports.
 pub struct Ledger {
     instance_id: String,
     proof: Proof,
@@ -152,32 +145,32 @@ pub struct Ledger {
     manifest: Mutex<Arc<Set>>,
 }
 
-/// What was remembered of tasks and images when the ledger was opened.
+/// The records of the agent's previous run, as loaded when the ledger was opened.
 #[derive(Debug, Default)]
 pub struct Remembered {
-    /// The last report of every task that is not forgotten.
+    /// The latest report of every task that the agent still tracks.
     pub reports: Vec<wire::TaskReport>,
     /// Images that the agent pulled.
     pub images: Vec<PulledImage>,
-    /// Where the controllers were when one last told.
+    /// The controller addresses that a controller last sent.
     pub controllers: Vec<String>,
-    /// How far logs were sent.
+    /// The shipping progress of each container's log.
     pub logs: Vec<LogProgress>,
 }
 
-/// What the ledger says to a manifest.
+/// The result of submitting a manifest to the ledger.
 #[derive(Debug)]
 pub struct Verdict {
-    /// What the controller is told.
+    /// The reply to send to the controller.
     pub reply: wire::ManifestReply,
-    /// The desired set to follow from now on; none when the manifest was not accepted.
+    /// The desired tasks that the engine must follow, or `None` if the manifest was not accepted.
     pub set: Option<Arc<Set>>,
 }
 
 // === impl LogProgress ===
 
 impl LogProgress {
-    /// Under which a store keeps it.
+    /// Returns the key under which this record is stored.
     fn key(&self) -> String {
         match self.destination {
             LogDestination::Archive => self.runtime_id.clone(),
@@ -189,7 +182,7 @@ impl LogProgress {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Opens the ledger, and chooses who the instance is when that was not done.
+    /// Opens the ledger, and generates the instance's identity on the first start.
     pub async fn open(
         store: Box<dyn Store>,
         interner: Arc<Interner>,
@@ -212,70 +205,70 @@ impl Ledger {
         Ok((ledger, Remembered { reports, images, controllers, logs }))
     }
 
-    /// The id that this instance has for ever.
+    /// Returns the container instance id, which never changes.
     #[must_use]
     pub fn instance_id(&self) -> &str {
         &self.instance_id
     }
 
-    /// What proves that it is this one.
+    /// Returns the secret that proves the instance's identity to the controllers.
     #[must_use]
     pub fn proof(&self) -> &Proof {
         &self.proof
     }
 
-    /// Whether there is room for the records of new tasks.
+    /// Returns whether there is enough disk space for the records of new tasks.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.store.has_room()
     }
 
-    /// The manifest that was accepted last.
+    /// Returns the last accepted manifest.
     #[must_use]
     pub fn manifest(&self) -> Arc<Set> {
         self.manifest.lock().clone()
     }
 
-    /// Judges a whole manifest and keeps it when it is accepted.
+    /// Validates a full manifest, and stores it if it is accepted.
     pub async fn accept(&self, manifest: wire::Manifest) -> Result<Verdict, Error> {
         let generation = manifest.generation;
         let judgement = rules::judge(&self.manifest(), manifest, &self.interner);
         self.follow(generation, judgement).await
     }
 
-    /// Judges a difference and keeps its result when it is accepted.
+    /// Validates a manifest delta, and stores the resulting manifest if it is accepted.
     pub async fn accept_delta(&self, delta: wire::ManifestDelta) -> Result<Verdict, Error> {
         let generation = delta.to_generation;
         let judgement = rules::judge_delta(&self.manifest(), delta, &self.interner);
         self.follow(generation, judgement).await
     }
 
-    /// Keeps reports, before they are sent.
+    /// Stores task reports. Call this before sending them.
     pub async fn record(&self, reports: Vec<Arc<wire::TaskReport>>) -> Result<(), Error> {
         self.store.put_reports(reports).await
     }
 
-    /// Forgets tasks that ended, are acknowledged and are not on the manifest.
+    /// Removes the reports of tasks that have stopped, were acknowledged and are not on the manifest.
     pub async fn forget(&self, task_ids: Vec<String>) -> Result<(), Error> {
         self.store.remove_reports(task_ids).await
     }
 
-    /// Keeps what is known of an image.
+    /// Stores the record of a pulled image.
     pub async fn record_image(&self, image: PulledImage) -> Result<(), Error> {
         self.store.put_image(image).await
     }
 
-    /// Forgets an image.
+    /// Removes the record of a pulled image.
     pub async fn forget_image(&self, reference: &str) -> Result<(), Error> {
         self.store.remove_image(reference).await
     }
 
-    /// Keeps where the controllers are.
+    /// Stores the controller addresses.
     pub async fn record_controllers(&self, addresses: Vec<String>) -> Result<(), Error> {
         self.store.put_controllers(addresses).await
     }
 
-    /// Keeps how far logs were sent, and forgets those of containers that are gone.
+    /// Stores the log shipping positions in `changed`, and removes those in `gone`, whose containers were deleted.
     pub async fn record_logs(&self, changed: Vec<LogProgress>, gone: Vec<LogProgress>) -> Result<(), Error> {
         self.store.put_logs(changed, gone).await
     }
@@ -288,7 +281,8 @@ impl Ledger {
                 *self.manifest.lock() = set.clone();
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(set))
             }
-            // Followed again: stop candidates that were lost on the way are found again.
+            // Pass a repeated manifest to the engine again, so that it resends any stop candidates that were lost in
+            // transit.
             Judgement::Known => {
                 (wire::manifest_reply::Verdict::Accepted, String::new(), Some(self.manifest()))
             }

@@ -1,14 +1,14 @@
-//! The agent of one host: it runs the tasks that the controllers want there, and tells what becomes of them.
+//! The agent of one host. It runs the tasks that the controllers assign to the host, and reports their status.
 //!
 //! ```text
 //!  controller ⇄ session ─ ledger ─► engine ─► tasks ─► runtime (docker, sim)
 //!                  ▲                  │
-//!                  └──── outbox ◄─────┘   (after the ledger has it)
+//!                  └──── outbox ◄─────┘   (once stored in the ledger)
 //! ```
 //!
-//! Its only instruction is a manifest: a generation and the tasks that are to be there. The ledger judges it, keeps it, and
-//! only then is it acted on. Nothing in this crate decides where a task runs, and nothing but `runtime::docker` knows
-//! Docker.
+//! The agent's only instruction is a manifest: a generation number and the tasks that should be on the host. The ledger
+//! validates and stores a manifest before the agent acts on it. This crate makes no placement decisions, and only
+//! `runtime::docker` talks to Docker.
 #![forbid(unsafe_code)]
 
 use std::path::Path;
@@ -81,14 +81,15 @@ use presence::Presence;
 use runtime::docker::Docker;
 use runtime::sim::{self, Sim};
 
-/// How long sessions and operations get to end when the process does.
+/// The time that sessions and operations get to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
-/// Simulated agents on one connection, each with a stream of its own. HTTP/2 servers allow 100 or more.
+/// The number of simulated agents that share one connection, each with a separate stream. HTTP/2 servers allow at least
+/// 100 streams.
 const AGENTS_PER_CONNECTION: usize = 100;
-/// Empty enough that nothing is cleaned up early.
+/// The disk usage of a simulated host, low enough not to trigger an early cleanup.
 const SIMULATED_DISK: DiskUse = DiskUse { total_bytes: 100 << 30, available_bytes: 80 << 30 };
 
-/// Runs the agent, or all the simulated ones, until a signal. Containers keep running after that.
+/// Runs the agent, or all simulated agents, until a shutdown signal arrives. Containers keep running after that.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::new();
     shutdown.end_process_in_time();
@@ -108,7 +109,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         async move { ops::serve(listen, registry, ready, &scope).await },
     );
     let start = start_all(&config, credential, &metrics, watched, &presence, &shutdown);
-    // One listener for the whole run: a second one would miss a signal that arrived before it.
+    // Use one signal listener for the whole run: a second would miss a signal that arrived before it was created.
     let mut signal = std::pin::pin!(shutdown.wait_for_signal());
     let agents = tokio::select! {
         biased;
@@ -116,7 +117,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
         agents = start => Some(agents?),
     };
     if let Some(agents) = agents {
-        // Only a simulation has more than one.
+        // Only a simulation has more than one agent, so probing the first is enough.
         if let Some(agent) = agents.first() {
             add_probes(agent.clone(), &readiness, &watchdog);
         }
@@ -131,7 +132,8 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes everything of ours from this host but the containers: for a host that is to run no tasks any more.
+/// Removes the agent's network configuration, DNS resolver and injected faults from a host that is being retired.
+/// Containers are not removed.
 pub async fn leave_host() -> Result<(), String> {
     network::remove_all().await?;
     if endpoint::is_served() {
@@ -143,7 +145,8 @@ pub async fn leave_host() -> Result<(), String> {
     fault::remove_all().await
 }
 
-/// `/readyz` follows the health checks. The watchdog needs progress of the session loop and of the task loop.
+/// Makes `/readyz` reflect the host's health checks, and makes the watchdog require progress of the session loop and
+/// the task loop.
 fn add_probes(agent: agent::Agent, readiness: &Readiness, watchdog: &Watchdog) {
     let health = agent.health.clone();
     readiness.try_with(move || Box::pin(std::future::ready(health.readiness())));
@@ -219,7 +222,7 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
         }
         RuntimeKind::Sim => {
             let start_latency = Duration::from_millis(config.sim_start_latency_ms);
-            // Without a disk there are no samples of the host.
+            // A simulated host needs a disk to produce host usage samples.
             let disk = config.sim_full.then_some(SIMULATED_DISK);
             let options = sim::Options { start_latency, disk, ..sim::Options::default() };
             let entropy = entropy.clone();
@@ -229,7 +232,7 @@ fn kind(config: &Config, clock: &Clock, entropy: &Entropy) -> anyhow::Result<(Bo
     }
 }
 
-/// Written beside and renamed, so that a reader never sees half of it.
+/// Writes the ready file through a temporary file and a rename, so that a reader never sees partial content.
 fn write_ready_file(path: &Path, ops: &str, instances: &[String]) -> anyhow::Result<()> {
     let content = serde_json::json!({ "ops": ops, "container_instances": instances });
     let beside = path.with_extension("tmp");

@@ -1,171 +1,187 @@
-//! Every bound of the agent, and what happens when it is reached.
+//! The agent's limits and timeouts, and what happens when each one is reached.
 
 use std::time::Duration;
 
-/// Tasks on one instance, stopped ones that are not acknowledged yet included. A manifest with more is refused.
+/// Maximum number of tasks on one instance, including stopped tasks that are not acknowledged yet. A larger manifest is
+/// rejected.
 pub const TASKS_PER_INSTANCE: usize = 10_000;
-/// Containers of one task. A task with more fails to start; ECS itself registers 10.
+/// Maximum number of containers in one task. A task with more fails to start. ECS itself allows 10.
 pub const CONTAINERS_PER_TASK: usize = 50;
-/// Encoded size of one message from a controller: [`TASKS_PER_INSTANCE`] of a small task definition each. A larger one
-/// ends the session with an error.
+/// Maximum encoded size of a message from a controller, enough for [`TASKS_PER_INSTANCE`] tasks with small task
+/// definitions. A larger message ends the session with an error.
 pub const MESSAGE_BYTES: usize = 64 << 20;
-/// Reports in one message; the rest goes with the next.
+/// Maximum number of task reports in one message. The remaining reports go into the next message.
 pub const REPORTS_PER_MESSAGE: usize = 500;
-/// Report messages under way without an acknowledgement; more wait.
+/// Maximum number of unacknowledged report messages. Further reports wait.
 pub const REPORT_MESSAGES_IN_FLIGHT: usize = 8;
-/// Messages to the engine of one instance; senders wait.
+/// Capacity of the mailbox of an instance's task engine. Senders wait when it is full.
 pub const MAILBOX: usize = 256;
-/// Addresses of controllers that are taken over from a controller; more are ignored.
+/// Maximum number of controller addresses that the agent learns from a controller. Further addresses are ignored.
 pub const CONTROLLERS_TOLD: usize = 32;
-/// Messages to a controller that its connection has not taken; the session waits.
+/// Capacity of the queue of outgoing messages to a controller. The session waits when it is full.
 pub const OUTBOUND: usize = 16;
-/// Stop operations under way. Each is one connection to the runtime that lasts up to the container's stop timeout;
-/// more wait, launches do not.
+/// Maximum number of concurrent container stops. Each holds a connection to the runtime for up to the container's stop
+/// timeout. Further stops wait, but launches are not affected.
 pub const STOPS: usize = 512;
-/// Log streams that operators read at a time from one instance; another is refused.
+/// Maximum number of log streams that operators can read concurrently from one instance. Further streams are rejected.
 pub const LOG_STREAMS: usize = 32;
-/// Conduits into containers that are open at a time on one instance; another is refused.
+/// Maximum number of concurrent exec, copy and port-forwarding streams on one instance. Further streams are rejected.
 pub const CONDUITS: usize = 64;
-/// Conduits that are remembered, so that none is opened twice; beyond it the oldest is forgotten. Whoever asks again does
-/// so within a minute.
+/// Number of exec stream ids that are remembered so that no stream is opened twice. The oldest id is evicted first.
+/// Repeated requests for a stream arrive within a minute.
 pub const CONDUITS_REMEMBERED: usize = 4_096;
-/// Chunks of a conduit that the other side has not taken; the container waits.
+/// Number of chunks that an exec stream buffers for its peer. The container's output blocks when the buffer is full.
 pub const CONDUIT_CHUNKS: usize = 16;
-/// Bytes that are read from a connection at a time.
+/// Maximum number of bytes in one read from a forwarded connection.
 pub const CONDUIT_CHUNK_BYTES: usize = 32 << 10;
-/// How long the last word of a conduit may take to arrive.
+/// How long to wait for the peer to read the final message of an exec stream and close it.
 pub const CONDUIT_FAREWELL: Duration = Duration::from_secs(10);
-/// How long a port of a container may take to answer.
+/// Timeout for connecting to a port of a container.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a copy into a container may take.
+/// Timeout for copying files into a container.
 pub const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
-/// What a command has to end after its caller went away, before it is killed.
+/// How long an exec command has to exit after its client disconnects, before it is killed.
 pub const HANG_UP_GRACE: Duration = Duration::from_secs(2);
-/// How often a container's start is tried when a port of the host that it needs is taken; then it fails.
+/// Number of attempts to start a container whose host port is in use, before the start fails.
 pub const PORT_ATTEMPTS: u32 = 10;
-/// Bytes of one log chunk; a longer line is cut into several.
+/// Maximum size of one log chunk. A longer line is split into several chunks.
 pub const LOG_CHUNK_BYTES: usize = 64 << 10;
-/// Length of a container's reason in a report; the rest is cut.
+/// Maximum length of a container's `reason` in a report. A longer text is truncated.
 pub const REASON_BYTES: usize = 1_024;
-/// Lines that a container wrote last, in the report of its failure, and bytes of each; the rest is cut.
+/// Number of a container's last log lines that are included in the report of its failure.
 pub const LAST_LOG_LINES: u32 = 10;
-/// See [`LAST_LOG_LINES`].
+/// Maximum length of each of the [`LAST_LOG_LINES`] in a failure report. A longer line is truncated.
 pub const LAST_LOG_LINE_BYTES: usize = 256;
-/// How long the report of a failure waits for them.
+/// How long a failure report waits for the container's last log lines.
 pub const LAST_LOG_LINES_TIMEOUT: Duration = Duration::from_secs(2);
-/// Images whose last pull is remembered in memory, successes and failures each; more are pulled as if for the first time.
+/// Number of images whose last pull is cached in memory, counted separately for successes and failures. Other images
+/// are pulled as if for the first time.
 pub const REMEMBERED_PULLS: usize = 256;
 
-/// Layers of one image whose progress is followed; the rest is pulled unseen. Docker itself allows 127.
+/// Maximum number of layers per image whose pull progress is tracked. Further layers are still pulled. Docker itself
+/// allows 127.
 pub const LAYERS_PER_IMAGE: usize = 512;
-/// Images that an agent fetches ahead at the word of a controller; more are pulled when their tasks come.
+/// Maximum number of images that an agent prefetches at a controller's request. Further images are pulled when their
+/// tasks start.
 pub const PREFETCHED_IMAGES: usize = 64;
-/// How often it is looked what containers use.
+/// Interval between samples of the containers' resource usage.
 pub const USAGE_PERIOD: Duration = Duration::from_secs(5);
-/// How often it is looked how much tasks with ephemeral storage have written. Looking takes a tenth of the time at most.
+/// Interval between measurements of how much ephemeral storage tasks have used. Measuring takes at most a tenth of the
+/// time.
 pub const WRITTEN_PERIOD: Duration = Duration::from_secs(60);
-/// How long that is kept.
+/// How long resource usage samples are retained.
 pub const USAGE_KEPT: Duration = Duration::from_secs(60 * 60);
-/// Containers of which it is kept, 41 KB each after an hour; the use of others is not.
+/// Maximum number of containers whose usage samples are retained. An hour of samples takes 41 KB per container.
 pub const USAGE_CONTAINERS: usize = 512;
-/// Questions to the runtime about it at a time.
+/// Maximum number of concurrent resource usage queries to the runtime.
 pub const USAGE_CONCURRENCY: usize = 4;
-/// Bytes of one log event; a longer line is several. Source: Docker's awslogs driver, 256 KiB without what an event counts
-/// beyond its message.
+/// Maximum size of a log event. A longer line is split into several events. Source: Docker's awslogs driver, 256 KiB
+/// minus the overhead that is counted per event.
 pub const LOG_EVENT_BYTES: usize = (256 << 10) - 26;
-/// MiB that the runtime keeps of the log of a container in blocking mode, unless configured otherwise; at a quarter of it the
-/// container is paused.
+/// Default number of MiB of log that the runtime retains for a container in blocking mode. The container is paused when
+/// a quarter of this amount is unread.
 pub const LOG_SPOOL_MIB: u64 = 1_024;
-/// What one container wrote and nobody has taken yet, unless its definition says otherwise; beyond it the oldest goes.
-/// Source: ECS, `max-buffer-size`.
+/// Default size of a container's buffer of unsent log events, which its definition can override. The oldest events are
+/// dropped when it is full. Source: ECS, `max-buffer-size`.
 pub const LOG_BUFFER_BYTES: usize = 10 << 20;
-/// The same of all containers together; beyond it, who writes loses its own oldest.
+/// Total size of the log buffers of all containers. At this limit, a container that writes more loses its own oldest
+/// events.
 pub const LOG_BUFFERS_BYTES: usize = 64 << 20;
-/// What one container wrote and the collector of logs has not taken, in memory. The rest waits in the runtime's own files as long
-/// as it can; then the oldest goes.
+/// Size of a container's in-memory buffer of log events for the OpenTelemetry collector. Further events wait in the
+/// runtime's log files for as long as possible, and then the oldest are dropped.
 pub const COLLECTOR_BUFFER_BYTES: usize = 4 << 20;
-/// The same of all containers together.
+/// Total size of all containers' buffers for the OpenTelemetry collector.
 pub const COLLECTOR_BUFFERS_BYTES: usize = 32 << 20;
-/// How long the collector of logs may take for a batch; then it is sent again. Source: OpenTelemetry specification,
-/// `OTEL_EXPORTER_OTLP_TIMEOUT`.
+/// Timeout for exporting a batch to the log collector, after which the batch is sent again. Source: OpenTelemetry
+/// specification, `OTEL_EXPORTER_OTLP_TIMEOUT`.
 pub const COLLECTOR_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest pause that the collector of logs can ask for.
+/// The longest retry delay that the log collector can request.
 pub const COLLECTOR_PAUSE: Duration = Duration::from_secs(5 * 60);
-/// How much longer a container is kept that is due to be removed, when the collector of logs has not taken its log; what is left
-/// of it then is given up by the next look of the clean-up, which are a minute apart at most, and the one after removes it.
+/// How long the removal of a container is delayed while the log collector has not accepted its log. The next cleanup
+/// pass then drops the unsent events, and the pass after that removes the container. Passes are at most a minute apart.
 pub const COLLECTOR_PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes that are sent together; more go with the next.
+/// Maximum size of a batch of log events. The remaining events go into the next batch.
 pub const LOG_BATCH_BYTES: usize = 512 << 10;
-/// How long less than that waits for more.
+/// How long a log batch that is not full waits for more events.
 pub const LOG_BATCH_DELAY: Duration = Duration::from_secs(1);
-/// Batches on their way at a time; others wait.
+/// Maximum number of log batches in flight. Further batches wait.
 pub const LOG_SENDERS: usize = 8;
-/// How long a line waits for its end, or an event for its next line.
+/// How long to wait for the end of a partial log line, or for the next line of a multi-line event.
 pub const LOG_LINE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a container's start waits for a controller that can tell its secrets.
+/// How long a container's start waits for a controller to return its secrets.
 pub const SECRETS_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 /// How long a runtime may take to create a container (the ECS agent's default).
 pub const CREATE_TIMEOUT: Duration = Duration::from_secs(4 * 60);
 /// How long a runtime may take to start a container (the ECS agent's default).
 pub const START_TIMEOUT: Duration = Duration::from_secs(3 * 60);
-/// How long a pull may take (the ECS agent's default).
+/// Timeout for a whole image pull (the ECS agent's default).
 pub const PULL_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
-/// How long a pull may take to begin (the ECS agent's default).
+/// How long an image pull may take to begin (the ECS agent's default).
 pub const PULL_BEGIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// How long a pull may make no progress (the ECS agent's default).
+/// How long an image pull may go without progress (the ECS agent's default).
 pub const PULL_INACTIVITY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a task waits for a controller to resolve an image of the built-in registry. Then it fails.
+/// How long a task waits for a controller to resolve an image of the built-in registry, before the task fails.
 pub const IMAGE_RESOLVE_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// The same if the host has the image, which is then used without authorisation. It outlasts a frozen controller and an election.
+/// Replaces [`IMAGE_RESOLVE_TIMEOUT`] if the host already has the image, which is then used without authorisation. Long
+/// enough to outlast a frozen controller and an election.
 pub const CACHED_IMAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a download tries the controllers in turn without receiving data. Then the pull fails.
+/// How long an image download keeps retrying the controllers in turn without receiving data, before the pull fails.
 pub const IMAGE_RETRY_PERIOD: Duration = Duration::from_secs(60);
 /// A download moves to another controller after this long without data or a heartbeat: three heartbeats.
 pub const IMAGE_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The largest response of the built-in registry: ECR's 4 MiB for a manifest, and a margin.
 pub const IMAGE_MESSAGE_BYTES: usize = 5 << 20;
-/// How long it may take to unpack a layer that has come, about which some engines say nothing.
+/// Timeout for unpacking a downloaded layer. Some container runtimes report no progress while they unpack.
 pub const PULL_UNPACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// How long the runtime may take beyond the stop timeout to end a container before the stop is tried again.
+/// Time that the runtime gets to stop a container, in addition to the stop timeout, before the stop is retried.
 pub const STOP_GRACE: Duration = Duration::from_secs(60);
-/// How long the runtime may take to answer a question.
+/// Timeout for a query to the container runtime, or for a run of an external command.
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the runtime may fail its health check before the host is impaired. Longer than a restart of Docker.
+/// How long the runtime may fail its health check before the host is marked impaired. Longer than a restart of Docker.
 pub const RUNTIME_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often the health check includes `docker info`. It finds more deadlocks than a list, but Docker runs programs for it.
+/// How often the runtime's health check includes `docker info`. That call detects more deadlocks than listing
+/// containers does, but makes Docker run external commands.
 pub const RUNTIME_DESCRIBE_PERIOD: Duration = Duration::from_secs(15);
-/// How long a call to the runtime may be overdue before a test container is started.
+/// How long a call to the runtime may be overdue before the agent starts a test container to check the runtime.
 pub const RUNTIME_STALL: Duration = Duration::from_secs(20);
-/// How long the proxy may be unresponsive or absent before the host is impaired. Longer than its restart.
+/// How long the proxy may be unresponsive or absent before the host is marked impaired. Longer than a restart of the
+/// proxy.
 pub const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Service Connect connections that are relayed while the host has no working proxy; more wait.
+/// Maximum number of Service Connect connections that are relayed while the host has no working proxy. Further
+/// connections wait.
 pub const RELAYED_CONNECTIONS: usize = 8_192;
-/// How long a controller may take to answer a hello.
+/// Timeout for a controller's response to the hello message that opens a session.
 pub const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long reports wait for an acknowledgement before they are sent again.
 pub const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the network of tasks is compared with what the kernel has: what others wiped is back after this.
+/// Interval between reconciliations of the task network with the kernel's state. Anything that other software removed
+/// is restored within this time.
 pub const NETWORK_PERIOD: Duration = Duration::from_secs(3);
-/// How often it is looked for limits of tasks that have ended.
+/// Interval between sweeps that remove the cgroups of tasks that have ended.
 pub const TASK_LIMITS_PERIOD: Duration = Duration::from_secs(5);
-/// How long a task waits until it can have an address. Controllers tell the block with the first words of a session.
+/// How long a task waits for an IP address. Controllers send the host's address block at the start of a session.
 pub const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
-/// How long the start or the stop of a fault may take; then it is refused. Source: ECS agent, `requestTimeoutSeconds`.
+/// Timeout for starting or stopping an injected fault, after which the request is rejected. Source: ECS agent,
+/// `requestTimeoutSeconds`.
 pub const FAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is looked, while there are faults in the host's own network, whether the tasks that wanted them are there.
+/// While faults are injected into the host's network, the interval between checks that the tasks that requested them
+/// still exist.
 pub const FAULT_PERIOD: Duration = Duration::from_secs(1);
-/// Addresses and blocks that a fault names, of each kind; with more it is refused. All of them are rules that each packet
-/// passes.
+/// Maximum number of addresses and CIDR blocks in each list of a fault. A fault with more is rejected, because each
+/// entry becomes a rule that every packet is matched against.
 pub const FAULT_SOURCES: usize = 1_000;
-/// The longest delay of packets, and the most that it varies; a longer one is refused. Connections end long before.
+/// Maximum packet delay and jitter of a latency fault. Larger values are rejected. Connections time out long before
+/// this limit.
 pub const FAULT_DELAY_MS: u64 = 60 * 60 * 1_000;
-/// Packets that are late at a time on one interface; more are lost. Source: ECS agent, a hundred queues of 1,000 each.
+/// Maximum number of delayed packets on one interface. Further packets are dropped. Source: ECS agent, a hundred queues
+/// of 1,000 each.
 pub const FAULT_QUEUE: u32 = 100_000;
-/// How long an address rests before another task gets it.
+/// How long a released IP address stays unused before another task gets it.
 pub const ADDRESS_REST: Duration = Duration::from_secs(10);
-/// How often what is believed of containers is compared with the runtime, in case an event was missed.
+/// Interval between comparisons of the agent's container state with the runtime's, in case an event was missed.
 pub const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 
-/// How long a session waits for the addresses of its controller, which tasks must not get. It begins without them after that.
+/// Timeout for looking up the controller's IP addresses, which must not be assigned to tasks. After it, the session
+/// starts without them.
 pub const SERVER_LOOKUP: Duration = Duration::from_secs(2);

@@ -1,19 +1,20 @@
-//! At which ports somebody listens, as the kernel's own tables of sockets say: nothing is sent, and nobody notices.
+//! Finds listening TCP ports by reading the kernel's socket tables, so the application sees no probe traffic.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A socket that listens. Source: `include/net/tcp_states.h`, `TCP_LISTEN`.
+/// The state of a listening socket. Source: `include/net/tcp_states.h`, `TCP_LISTEN`.
 const LISTEN: &str = "0A";
 
-/// The TCP ports of the network of a process where somebody listens who can be reached from outside.
+/// Returns the TCP ports with a listener on a non-loopback address in the network namespace of a process.
 pub(crate) fn ports(process: u32) -> BTreeSet<u16> {
     let read =
         |table: &str| std::fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default();
     ["tcp", "tcp6"].into_iter().flat_map(|table| listeners(&read(table)).collect::<Vec<_>>()).collect()
 }
 
-/// Those of a table: `0: 00000000:1F90 00000000:0000 0A …`.
+/// Returns the non-loopback listening ports in a socket table, whose lines look like
+/// `0: 00000000:1F90 00000000:0000 0A …`.
 fn listeners(table: &str) -> impl Iterator<Item = u16> {
     table.lines().skip(1).filter_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
@@ -24,7 +25,7 @@ fn listeners(table: &str) -> impl Iterator<Item = u16> {
     })
 }
 
-/// An address as the kernel writes it: words of four bytes, each in the order of the machine.
+/// Parses an address from the kernel's socket table: hexadecimal four-byte words, each in native byte order.
 fn address(text: &str) -> Option<IpAddr> {
     let word = |at: usize| u32::from_str_radix(text.get(at * 8..at * 8 + 8)?, 16).ok().map(u32::to_ne_bytes);
     if text.len() == 8 {

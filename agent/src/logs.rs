@@ -1,16 +1,15 @@
-//! Logs of containers with the driver `awslogs`: read from the runtime as they are written, sent to a controller, and to an
-//! OpenTelemetry collector if there is one.
+//! Ships the logs of containers that use the `awslogs` driver. Logs are read from the runtime as they are written, and
+//! sent to a controller and, if one is configured, to an OpenTelemetry collector.
 //!
 //! ```text
 //! container ► runtime's own files (bounded) ┬► reader ► buffer (bounded) ► sender ► a controller ► a majority's disks
 //!                                           └► reader ► buffer (bounded) ► sender ► the collector
 //! ```
 //!
-//! Each container has a reader and a sender for each destination, which know nothing of each other: a collector that is slow
-//! or away holds up nothing but itself. How far a sender is stands in the ledger; a reader that begins
-//! again begins a little before that, and an event that is sent twice has the same position both times, so the archive has it
-//! once. A container that ended is followed until everything it wrote has arrived, and not removed before; for a collector it is
-//! kept a little longer than it would be, and no more.
+//! Each container has an independent reader and sender for each destination, so a slow or unavailable collector delays
+//! nothing else. The ledger stores each sender's position. A restarted reader resumes slightly before that position. An
+//! event that is sent twice has the same position both times, so the archive stores it once. A stopped container is not
+//! removed until the controllers have received its whole log. A collector delays the removal only briefly.
 
 use std::sync::Arc;
 
@@ -42,37 +41,36 @@ use archive::Archive;
 use collector::Collector;
 use pipeline::Pipeline;
 
-/// What every agent can do: it sends to its controllers what others send to AWS.
+/// Capabilities that every agent has. It sends `awslogs` output to its controllers instead of AWS.
 pub const CAPABILITIES: [&str; 1] = ["ecs.capability.execution-role-awslogs"];
 
-/// The driver's name.
+/// The name of the log driver.
 pub const DRIVER: &str = "awslogs";
 
-/// What logs are made of.
+/// The dependencies of [`Logs`].
 pub struct Parts {
-    /// Whose containers they are of.
+    /// The runtime that container logs are read from.
     pub runtime: Arc<dyn Runtime>,
-    /// What is remembered of how far they were sent.
+    /// Stores how far each log has been sent.
     pub ledger: Arc<Ledger>,
-    /// The same, as it was when the agent started.
+    /// The log positions that were in the ledger when the agent started.
     pub remembered: Vec<LogProgress>,
-    /// Where they go.
+    /// The controllers, which receive all logs.
     pub controllers: Arc<Controllers>,
-    /// Where they go as well.
+    /// An optional OpenTelemetry collector that also receives the logs.
     pub collector: Option<collector::Target>,
-    /// What that is told of where they come from.
+    /// The host attributes that are sent to the collector with the logs.
     pub host: collector::Host,
-    /// Tells when they were seen.
+    /// The source of the observed time of log records.
     pub clock: Clock,
-    /// Between attempts.
+    /// Jitter for the retry backoff.
     pub entropy: Entropy,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
-    /// Ends them.
+    /// Stops the background tasks that ship logs.
     pub shutdown: Shutdown,
 }
 
-/// The logs of one instance.
+/// Ships the container logs of one instance.
 pub struct Logs {
     runtime: Arc<dyn Runtime>,
     archive: Arc<Pipeline>,
@@ -82,7 +80,7 @@ pub struct Logs {
 // === impl Logs ===
 
 impl Logs {
-    /// Logs of the containers that this instance will start.
+    /// Creates a pipeline for each log destination.
     pub fn new(parts: Parts) -> Arc<Self> {
         let archive = Archive {
             controllers: parts.controllers.clone(),
@@ -99,8 +97,8 @@ impl Logs {
         Arc::new(Self { runtime: parts.runtime, archive, collector })
     }
 
-    /// Goes on with the containers that an earlier run of the agent followed. What the runtime cannot tell now is told
-    /// when a container is started or the agent is.
+    /// Resumes shipping the logs that a previous run of the agent followed. If the runtime cannot list the containers,
+    /// their logs resume when the container or the agent next starts.
     pub async fn resume(&self) {
         let listed = match self.runtime.list().await {
             Ok(listed) => listed,
@@ -122,7 +120,8 @@ impl Logs {
         }
     }
 
-    /// Follows a container that was just started, from where it was left when it ran before.
+    /// Starts shipping the log of a container that was just started. If the container ran before, shipping resumes at
+    /// the stored position.
     pub fn follow(&self, options: &Options) {
         self.follow_where(|_| true, options);
     }
@@ -136,19 +135,19 @@ impl Logs {
         }
     }
 
-    /// A container is about to be stopped: from now on it does not wait for its log.
+    /// Prepares a container to be stopped: unpauses it, and never pauses it for its log backlog again.
     pub async fn stopping(&self, runtime_id: &str) {
-        // For a collector none ever does.
+        // Containers are never paused for the collector, so only the archive pipeline is notified.
         self.archive.stopping(runtime_id).await;
     }
 
-    /// A container writes no more.
+    /// Records that a container has exited and will write no more log output.
     pub fn ended(&self, runtime_id: &str) {
         self.pipelines().for_each(|pipeline| pipeline.ended(runtime_id));
     }
 
-    /// Whether a container that is due to be removed has to stay for its log. The controllers get all the time that they
-    /// need; a collector gets [`limits::COLLECTOR_PATIENCE`] from the first time on that this is asked.
+    /// Returns whether the removal of a container must wait because its log is not fully sent. There is no deadline for
+    /// the controllers. A collector gets [`limits::COLLECTOR_PATIENCE`], counted from the first call for the container.
     #[must_use]
     pub fn holds(&self, runtime_id: &str) -> bool {
         if self.archive.is_followed(runtime_id) {

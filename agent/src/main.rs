@@ -1,4 +1,5 @@
-//! `berth-agent`: arguments, configuration, telemetry, and then [`berth_agent::run`].
+//! The `berth-agent` binary: parses arguments, loads the configuration, sets up telemetry and calls
+//! [`berth_agent::run`].
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

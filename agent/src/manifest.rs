@@ -1,4 +1,4 @@
-//! The desired set of one instance, and how it differs from what the agent is doing.
+//! The desired set of tasks of one instance, and its difference from the tasks that the agent knows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,71 +7,68 @@ use berth_proto::agent::v1 as wire;
 
 use crate::definition::{Definition, Interner};
 
-/// One task that the controller wants in a state.
+/// A task in the manifest, with the state that the controller wants it in.
 #[derive(Debug, PartialEq)]
 pub struct DesiredTask {
-    /// The last part of its ARN.
+    /// The last segment of the task's ARN.
     pub id: String,
-    /// Its ARN.
     pub arn: String,
-    /// Whether it is to stop.
+    /// Whether the task's desired status is stopped.
     pub stopped: bool,
-    /// What it runs.
+    /// The task definition with its overrides.
     pub definition: Arc<Definition>,
-    /// The cluster it belongs to.
     pub cluster: String,
-    /// Its group, such as `service:web`.
+    /// The task's group, such as `service:web`.
     pub group: String,
-    /// The trace of the call that asked for it; empty when there was none.
+    /// The trace context of the API call that created the task, or empty if there was none.
     pub traceparent: String,
-    /// The GPUs that its containers have to themselves, in the order of the containers.
+    /// The GPUs that are reserved for the task's containers, in container order.
     pub gpu_ids: Vec<String>,
-    /// Its persistent volumes.
     pub volumes: Vec<wire::PersistentVolume>,
-    /// It may run only while this host holds a lease.
+    /// Whether the task may run only while this host holds a lease.
     pub is_fenced: bool,
-    /// The security groups of a task with an address of its own.
+    /// The security groups of a task that has its own IP address.
     pub security_groups: Vec<String>,
-    /// Its place in a VPC. None for an ordinary task of the default VPC.
+    /// The task's network interface in a VPC. `None` for an ordinary task in the default VPC.
     pub interface: Option<wire::TaskInterface>,
-    /// It is to reach nothing of this host but what tasks are offered.
+    /// Whether the task is blocked from reaching this host, except for the services that the host provides to tasks.
     pub keeps_off_host: bool,
-    /// Ports to which others are led by name: it runs once somebody listens there.
+    /// Ports that other tasks reach through DNS names. The task counts as running once it listens on them.
     pub awaited_ports: Vec<u16>,
-    /// In which its containers look first for names without a domain; empty: in none.
+    /// The first DNS search domain of the task's containers, or empty if there is none.
     pub search_domain: String,
-    /// Those of its images that are in the built-in registry.
+    /// The task's images that are in the built-in registry.
     pub builtin_images: BuiltinImages,
 }
 
-/// Image references. All values are equal: a repository can be created or deleted while the generation stays the same, and
-/// that must not make the ledger reject the manifest.
+/// References to images in the built-in registry. All values compare equal: a repository can be created or deleted
+/// while the generation stays the same, and that must not make the ledger reject the manifest.
 #[derive(Debug, Default)]
 pub struct BuiltinImages(Vec<String>);
 
-/// The desired set at one generation.
+/// The desired tasks of an instance at one manifest generation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Set {
-    /// 0: no manifest was ever accepted.
+    /// The manifest generation, or 0 if no manifest has been accepted yet.
     pub generation: u64,
-    /// By task id.
+    /// The tasks, by id.
     pub tasks: BTreeMap<String, Arc<DesiredTask>>,
 }
 
-/// What an agent has to change to follow a set.
+/// The changes that bring the agent's tasks in line with a desired set.
 #[derive(Debug, Default, PartialEq)]
 pub struct Difference {
-    /// In the set and unknown here.
+    /// Tasks in the desired set that the agent does not know yet.
     pub added: Vec<Arc<DesiredTask>>,
-    /// Known here and to be stopped.
+    /// Known tasks that must be stopped.
     pub stopped: Vec<String>,
-    /// In the set and known here: an orphan that is wanted after all, too.
+    /// Known tasks that should keep running, including orphans that turn out to be in the desired set.
     pub wanted: Vec<String>,
-    /// Known here and not in the set.
+    /// Known tasks that are not in the desired set.
     pub removed: Vec<String>,
 }
 
-/// How a set differs from the tasks with these ids.
+/// Compares a desired set with the ids of the tasks that the agent knows.
 #[must_use]
 pub fn difference<'a>(set: &Set, known: impl Iterator<Item = &'a String>) -> Difference {
     let mut difference = Difference::default();
@@ -90,13 +87,14 @@ pub fn difference<'a>(set: &Set, known: impl Iterator<Item = &'a String>) -> Dif
 // === impl DesiredTask ===
 
 impl DesiredTask {
-    /// What its containers are told of how it was launched. The tasks that keep off their host are those of Fargate.
+    /// Returns the launch type that is reported to the task's containers. Tasks that are isolated from their host are
+    /// Fargate tasks.
     #[must_use]
     pub const fn launch_type(&self) -> &'static str {
         if self.keeps_off_host { "FARGATE" } else { "EC2" }
     }
 
-    /// A task as a controller sent it.
+    /// Converts a task from a controller's manifest message.
     #[must_use]
     pub fn from_message(message: wire::ManifestTask, interner: &Interner) -> Self {
         let stopped = message.desired_status() == wire::DesiredTaskStatus::Stopped;
@@ -124,7 +122,7 @@ impl DesiredTask {
         }
     }
 
-    /// The task as the ledger stores it.
+    /// Converts the task to the message that the ledger stores.
     #[must_use]
     pub fn to_message(&self) -> wire::ManifestTask {
         let status =
@@ -154,7 +152,7 @@ impl DesiredTask {
 // === impl BuiltinImages ===
 
 impl BuiltinImages {
-    /// Whether the image is one of them.
+    /// Returns whether the image is in the built-in registry.
     #[must_use]
     pub fn contains(&self, reference: &str) -> bool {
         self.0.iter().any(|image| image == reference)
@@ -170,7 +168,7 @@ impl PartialEq for BuiltinImages {
 // === impl Set ===
 
 impl Set {
-    /// A whole manifest as a controller sent it.
+    /// Converts a controller's full manifest message.
     #[must_use]
     pub fn from_message(manifest: wire::Manifest, interner: &Interner) -> Self {
         let tasks =

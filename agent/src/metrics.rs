@@ -1,4 +1,4 @@
-//! What an agent counts. In a process of many simulated agents all of them count together.
+//! The agent's Prometheus metrics. Simulated agents that run in one process share them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-/// Counters of a process.
+/// The metrics of an agent process.
 #[derive(Debug)]
 pub struct Metrics {
     launches: Histogram,
@@ -33,10 +33,10 @@ pub struct Metrics {
 // === impl Metrics ===
 
 impl Metrics {
-    /// Counters that this registry shows.
+    /// Creates the metrics and adds them to the registry.
     pub fn register(registry: &mut Registry) -> Self {
         let registry = registry.sub_registry_with_prefix("berth_agent");
-        // 5 ms to 80 s.
+        // Buckets from 5 ms to 80 s.
         let seconds = || Histogram::new(exponential_buckets(0.005, 2.0, 15));
         let metrics = Self {
             launches: seconds(),
@@ -117,28 +117,29 @@ impl Metrics {
         metrics
     }
 
-    /// Log events are on their way.
+    /// Counts log events that are sent to the controllers.
     pub fn log_events(&self, sent: usize) {
         self.log_events.inc_by(u64::try_from(sent).unwrap_or(u64::MAX));
     }
 
-    /// No buffer had room for log events.
+    /// Counts log events that were dropped because the buffer was full.
     pub fn log_events_dropped(&self, dropped: u64) {
         self.log_events_dropped.inc_by(dropped);
     }
 
-    /// The collector answered: it took so many log events, and will never take so many others.
+    /// Counts the log events that the collector accepted and those that it permanently rejected.
     pub fn collector_answered(&self, taken: u64, refused: u64) {
         self.collector_log_events.inc_by(taken);
         self.collector_log_events_refused.inc_by(refused);
     }
 
-    /// Log events were gone before the collector could take them.
+    /// Counts log events that were dropped before the collector accepted them.
     pub fn collector_missed(&self, events: u64) {
         self.collector_log_events_lost.inc_by(events);
     }
 
-    /// A container was or is paused until its log was sent.
+    /// Records that a container was paused or resumed because of its log backlog. The arguments are its previous and
+    /// current paused state.
     pub fn paused_for_its_log(&self, before: bool, now: bool) {
         match (before, now) {
             (false, true) => {
@@ -150,62 +151,62 @@ impl Metrics {
         }
     }
 
-    /// A container was started.
+    /// Records how long a container took to start.
     pub fn launched(&self, took: Duration) {
         self.launches.observe(took.as_secs_f64());
     }
 
-    /// A container could not be launched.
+    /// Counts a container that failed to launch.
     pub fn launch_failed(&self) {
         self.launch_failures.inc();
     }
 
-    /// An image was got, or could not be.
+    /// Records the duration of an image pull, whether it succeeded or failed.
     pub fn pulled(&self, took: Duration) {
         self.pulls.observe(took.as_secs_f64());
     }
 
-    /// A controller is asked for a session.
+    /// Counts an attempt to open a session with a controller.
     pub fn session_attempted(&self) {
         self.session_attempts.inc();
     }
 
-    /// A controller said welcome.
+    /// Records that a controller accepted a session.
     pub fn session_opened(&self) {
         self.sessions.inc();
     }
 
-    /// A session that was open ended.
+    /// Records that an open session ended.
     pub fn session_closed(&self) {
         self.sessions.dec();
     }
 
-    /// A session ended with an error or did not begin.
+    /// Counts a session that failed to open or ended with an error.
     pub fn session_failed(&self) {
         self.session_failures.inc();
     }
 
-    /// Reports were acknowledged.
+    /// Counts task reports that a controller acknowledged.
     pub fn acknowledged(&self, reports: usize) {
         self.reports.inc_by(u64::try_from(reports).unwrap_or(u64::MAX));
     }
 
-    /// A manifest was refused.
+    /// Counts a rejected manifest.
     pub fn manifest_refused(&self) {
         self.manifests_refused.inc();
     }
 
-    /// A manifest is followed.
+    /// Records the generation of the current manifest.
     pub fn manifest_generation(&self, generation: u64) {
         self.manifest_generation.set(i64::try_from(generation).unwrap_or(i64::MAX));
     }
 
-    /// Dead containers were removed.
+    /// Counts dead containers that were removed.
     pub fn containers_removed(&self, count: usize) {
         self.containers_removed.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
-    /// Unused images were removed.
+    /// Counts unused images that were removed.
     pub fn images_removed(&self, count: usize) {
         self.images_removed.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
     }

@@ -1,14 +1,15 @@
-//! Names that tasks of this host ask for.
+//! DNS for the tasks on this host.
 //!
 //! ```text
-//!  controllers ─► agent ─► `berth-agent names`, a process of its own
-//!                              ▲   a name of the cluster: answered from the table that the agent gives it
-//!  container ─► 169.254.170.2:53   any other: asked of the host's own resolvers, byte for byte
+//!  controllers ─► agent ─► `berth-agent names`, a separate process
+//!                              ▲   Berth's names: resolved from the table that the agent sends
+//!  container ─► 169.254.170.2:53   other names: forwarded unchanged to the host's DNS servers
 //! ```
 //!
-//! Every task has this as its only resolver: some C libraries ask all they know at a time and believe the first, which knows less. So it must be
-//! there whenever tasks are. It goes on while the agent is away, with the table as it was; the next agent starts one of its own version, which
-//! gets the sockets from the one before, with the questions that wait in them.
+//! This is every task's only resolver, because some C libraries query all configured servers in parallel and accept the
+//! first response, even from a server that does not know Berth's names. The resolver must therefore run whenever tasks
+//! do. While the agent is down, it keeps serving the last table. The next agent starts a resolver of its own version,
+//! which takes over the old resolver's sockets along with the queries queued in them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -44,36 +45,39 @@ mod upstream;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 
-/// Changes within this time are told together.
+/// Changes within this interval are sent to the resolver process together. Also the polling interval while that process
+/// starts or exits.
 const PACE: Duration = Duration::from_millis(20);
-/// How often it is looked whether the process is there, and how often the table is written to the disk at most.
+/// Interval between checks that the resolver process is alive, and the minimum interval between writes of the table to
+/// disk.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-/// The table is written one [`LOOK_PERIOD`] less often for each this many bytes.
+/// The interval between writes of the DNS table grows by one [`LOOK_PERIOD`] for every this many bytes of its size.
 const BYTES_PER_PERIOD: usize = 1 << 20;
-/// Updates that wait for the process; beyond it, it gets the whole table.
+/// Maximum number of updates that are queued for the resolver process. Beyond that, the whole table is sent instead.
 const UPDATES: usize = 64;
-/// How soon it is tried again to begin, where others have the port.
+/// Delay before retrying to start the resolver when another process has its port.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long a process has to begin.
+/// How long to wait for the resolver process to start or exit.
 const BEGINNING: Duration = Duration::from_secs(5);
-/// How long the start of a container waits until it is known who answers for names.
+/// How long a container's start waits to learn whether a resolver is available.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What an agent knows of names, and the process that it tells.
+/// The agent's copy of the DNS table. Supervises the resolver process and keeps it up to date.
 #[derive(Debug)]
 pub struct Names {
     folder: PathBuf,
-    /// Tells those whose tasks ask for the same names.
+    /// Identifies the installation. Agents of one installation on the same host can share a resolver.
     deployment: String,
     told: Mutex<wire::Names>,
-    /// The encoded updates that the process lacks; none if it needs the whole table. Locked after `told`.
+    /// The encoded updates that the resolver process has not received, or `None` if it needs the whole table. Lock this
+    /// after `told`.
     updates: Mutex<Option<Vec<Vec<u8>>>>,
     changed: Notify,
-    /// Whether somebody answers; nothing as long as that is not known.
+    /// Whether a resolver serves this installation, or `None` while that is unknown.
     is_served: watch::Sender<Option<bool>>,
 }
 
-/// What the process is started with.
+/// Returns the command-line arguments of the resolver process.
 fn arguments(folder: &Path, deployment: &str) -> [std::ffi::OsString; 3] {
     [process::COMMAND.into(), folder.into(), deployment.into()]
 }
@@ -86,7 +90,7 @@ pub(crate) fn host_resolvers() -> Vec<Ipv4Addr> {
 // === impl Names ===
 
 impl Names {
-    /// What was known when the agent ended.
+    /// Loads the DNS table that the previous agent process stored on disk.
     pub(crate) fn open(folder: &Path, deployment: &str) -> Arc<Self> {
         let told = Mutex::new(process::recall(folder));
         let (folder, deployment) = (folder.to_owned(), deployment.to_owned());
@@ -100,7 +104,7 @@ impl Names {
         })
     }
 
-    /// Keeps somebody answering until the shutdown, and after it.
+    /// Starts the task that keeps a resolver process running. The process outlives the agent's shutdown.
     pub(crate) fn start(self: &Arc<Self>, shutdown: &Shutdown) {
         let (names, token) = (Arc::clone(self), shutdown.token().clone());
         shutdown.spawn("names", OnError::Shutdown, async move {
@@ -109,35 +113,36 @@ impl Names {
         });
     }
 
-    /// The resolver that a new container gets; none where nobody here answers for its cluster.
+    /// Returns the DNS server address for a new container, or `None` if no resolver on this host serves the
+    /// installation.
     async fn resolver(&self) -> Option<Ipv4Addr> {
         let mut is_served = self.is_served.subscribe();
         let known = timeout(PATIENCE, is_served.wait_for(Option::is_some)).await;
         matches!(known, Ok(Ok(served)) if *served == Some(true)).then_some(ADDRESS)
     }
 
-    /// Has a container ask here, and look first in this domain for what has none.
+    /// Configures a container to use this resolver, with `search_domain` as its first search domain.
     pub(crate) async fn lead(&self, container: &mut ecs::ContainerDefinition, search_domain: &str) {
         let Some(resolver) = self.resolver().await else { return };
         container.dns_servers = vec![resolver.to_string()];
         if !search_domain.is_empty() && container.dns_search_domains.is_empty() {
-            // An engine that is told one forgets those of the host.
+            // Docker omits the host's search domains when it is given any, so append them.
             let others = upstream::search_domains().into_iter().filter(|other| other != search_domain);
             container.dns_search_domains = std::iter::once(search_domain.to_owned()).chain(others).collect();
         }
     }
 
-    /// The whole table, as last received or read from disk.
+    /// Returns the whole DNS table, as last received or read from disk.
     pub(crate) fn table(&self) -> wire::Names {
         self.told.lock().clone()
     }
 
-    /// Lists the names in these parts of the table as gone in an update that replaces them.
+    /// Marks the current names in these partitions of the table as deleted, in an update that replaces the partitions.
     pub(crate) fn add_replaced(&self, parts: &[u32], news: &mut wire::Names) {
         add_replaced(&self.told.lock(), parts, news);
     }
 
-    /// What a controller says of names.
+    /// Applies a DNS update from a controller, and queues it for the resolver process.
     pub(crate) fn follow(&self, news: wire::Names) {
         let (mut told, mut updates) = (self.told.lock(), self.updates.lock());
         match &mut *updates {
@@ -150,7 +155,7 @@ impl Names {
         self.changed.notify_one();
     }
 
-    /// Records the VPC of each task's address, which decides the private hosted zones that it sees.
+    /// Records the VPC of each task's address, which determines the private hosted zones that the task can resolve.
     pub(crate) fn set_clients(&self, clients: BTreeMap<String, String>) {
         let mut told = self.told.lock();
         told.clients = clients;
@@ -162,7 +167,7 @@ impl Names {
 
     async fn run(&self) {
         let mut told = false;
-        // One that is there may be of another version.
+        // Always start a new resolver, because a running one may be of another version.
         let mut child = self.begin().await;
         let (mut write_at, mut is_written) = (Instant::now() + LOOK_PERIOD, true);
         loop {
@@ -189,7 +194,7 @@ impl Names {
             tokio::pin!(look, changed);
             loop {
                 tokio::select! {
-                    // Cancel-safe: both are polled in place.
+                    // Cancel-safe: both futures are pinned outside the loop.
                     () = &mut changed => {
                         is_written = false;
                         break;
@@ -210,7 +215,8 @@ impl Names {
         }
     }
 
-    /// Brings the process up to date. Only one that this agent started is known to understand updates.
+    /// Sends the pending updates or the whole table to the resolver process. Only a process that this agent started is
+    /// known to support incremental updates.
     async fn tell(&self, is_own: bool) -> std::io::Result<()> {
         let (updates, table) = {
             let told = self.told.lock();
@@ -225,7 +231,8 @@ impl Names {
         result.inspect_err(|_| *self.updates.lock() = None)
     }
 
-    /// Starts the process; none where it cannot take its port. Then tasks ask whoever answers for the same deployment, if anybody does.
+    /// Starts the resolver process. Returns `None` if it cannot bind its port. Tasks then use another agent's resolver,
+    /// if one serves the same installation.
     async fn begin(&self) -> Option<Child> {
         let none_but_others = door::process(&self.folder).await.is_none() && endpoint::has_names();
         if none_but_others {
@@ -235,7 +242,7 @@ impl Names {
         self.write().await;
         let program = std::env::current_exe().ok()?;
         let mut command = Command::new(program);
-        // In a group of its own: what interrupts the agent does not interrupt tasks.
+        // Use a separate process group, so that a signal that interrupts the agent does not stop DNS for tasks.
         command.args(arguments(&self.folder, &self.deployment)).stdin(Stdio::null()).process_group(0);
         let mut child = command.spawn().ok()?;
         let begun = Instant::now();
@@ -252,7 +259,7 @@ impl Names {
         None
     }
 
-    /// Returns the size of the table.
+    /// Writes the DNS table to disk, and returns its size in bytes.
     async fn write(&self) -> usize {
         let (path, table) = (process::path(&self.folder), self.told.lock().encode_to_vec());
         let bytes = table.len();
@@ -265,7 +272,8 @@ impl Names {
     }
 }
 
-/// Waits until nobody answers any more, now that there is no address, and takes away what led tasks there.
+/// Waits for the resolver process to exit after its address was removed, and then deletes the rules that redirected
+/// traffic to it.
 pub(crate) async fn remove() {
     let begun = Instant::now();
     while endpoint::has_names() && begun.elapsed() < BEGINNING {

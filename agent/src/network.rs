@@ -1,4 +1,4 @@
-//! Addresses of this instance's tasks: a network namespace for each task that has one, and the way to all others.
+//! Task networking: a network namespace for each task that has its own IP address, and routes to all other tasks.
 //!
 //! ```text
 //!  task's namespace                    host                                   other hosts
@@ -7,14 +7,14 @@
 //!                                                                        └──► berth-wg (all, if encrypted)
 //! ```
 //!
-//! What should be is a function of what controllers say and of the tasks that are attached; what is, the kernel is asked
-//! for. [`plan`] is the difference, and whoever wakes [`Network::run`] has it carried out: a change, or the time that has
-//! passed. So what others wiped comes back, and what nobody needs goes. Everything of ours has a name or a mark by which
-//! it is known: links [`link::is_ours`], routes [`kernel::PROTOCOL`], the nftables table `berth`, a comment on the rules
-//! that let it past the container engine's.
+//! The desired state is a function of the controllers' network configuration and of the attached tasks. The actual
+//! state is read from the kernel. [`plan`] computes the difference, and [`Network::run`] applies it after every change
+//! and on a timer. This restores whatever other software removed, and deletes whatever is unused. Berth recognises its
+//! kernel objects by a name or a mark: links by [`link::is_ours`], routes by [`kernel::PROTOCOL`], the nftables table
+//! by its name `berth`, and the iptables rules that bypass Docker's by a comment.
 //!
-//! A task's namespace is that of a container which does nothing else ([`Pauses`]); it carries the address as a label, and
-//! that is where a later run of the agent learns it from.
+//! A task's namespace belongs to its pause container ([`Pauses`]). That container has the task's address as a label,
+//! from which a restarted agent recovers it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -64,20 +64,20 @@ use link::TaskLink;
 use pool::Pool;
 use vpc::Reserved;
 
-/// What tasks see as their gateway: it stands for their host, and is the same everywhere.
+/// The default gateway of tasks. It represents the task's host, and is the same address on every host.
 pub const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 
-/// The network of one instance's tasks.
+/// The task network of one instance.
 pub struct Network {
-    /// What holds the namespaces of tasks.
+    /// The pause containers that hold the tasks' network namespaces.
     pauses: Arc<Pauses>,
     state: Mutex<State>,
     fleet: watch::Sender<Option<Arc<Fleet>>>,
     aliases: watch::Sender<Vec<wire::AliasNetwork>>,
     wanted: Notify,
-    /// By which others know this host in tunnels, or why it can have none.
+    /// This host's WireGuard public key, or the reason why it cannot use WireGuard.
     public_key: Result<PublicKey, String>,
-    /// Whoever holds it changes the kernel, and nobody else.
+    /// The connection to the kernel. The lock serialises all changes to the kernel's network state.
     kernel: tokio::sync::Mutex<Kernel>,
     _lock: lock::Lock,
 }
@@ -87,24 +87,24 @@ struct State {
     members: BTreeMap<String, Member>,
     pool: Pool,
     reserved: Reserved,
-    /// The resolver, which has to know the VPC of each address.
+    /// The DNS resolver, which needs to know the VPC of each task address.
     names: Option<Arc<Names>>,
 }
 
-/// A task that has an address, or is about to.
+/// A task that has been assigned an IP address, whether or not its link is set up yet.
 #[derive(Clone, Debug)]
 struct Member {
     address: Ipv4Addr,
     groups: Vec<String>,
     keeps_off_host: bool,
     interface: Option<wire::TaskInterface>,
-    /// The kernel had all that is needed for it, and is kept so.
+    /// Whether the task's link, routes and rules have been set up. Reconciliation maintains them from then on.
     is_attached: bool,
 }
 
-/// A part of the network that is not as it should be.
+/// A part of the network configuration that could not be applied.
 struct Failure {
-    /// Of which link; none when it concerns all.
+    /// The affected link, or `None` if all links are affected.
     link: Option<String>,
     text: String,
 }
@@ -112,8 +112,8 @@ struct Failure {
 // === impl Network ===
 
 impl Network {
-    /// Takes over the network of this host's tasks, whose key is in `folder`. None, said once, where that is not possible:
-    /// tasks with addresses of their own are placed elsewhere then.
+    /// Takes over this host's task network, with the WireGuard key in `folder`. If that is not possible, logs the
+    /// reason and returns `None`. Tasks that need their own IP address are then placed on other hosts.
     pub(crate) async fn open(folder: &Path, pauses: Arc<Pauses>, shutdown: &Shutdown) -> Option<Arc<Self>> {
         match Self::try_open(folder, pauses, shutdown).await {
             Ok(network) => Some(Arc::new(network)),
@@ -131,7 +131,7 @@ impl Network {
             Kernel::connect(shutdown).map_err(|error| format!("open a netlink connection: {error}"))?;
         let public_key = kernel.identify(folder).await;
         let mut state = State::default();
-        // The next reconciliation reads them again.
+        // Errors are ignored, because the next reconciliation reads the host's networks again.
         state.reserve(&kernel.observe().await.unwrap_or_default(), None);
         Ok(Self {
             pauses,
@@ -145,7 +145,8 @@ impl Network {
         })
     }
 
-    /// Keeps the kernel as it should be, until the shutdown. Tasks keep their addresses after that.
+    /// Starts the loop that reconciles the kernel's network state until shutdown. Tasks keep their addresses after the
+    /// shutdown.
     pub(crate) fn start(self: &Arc<Self>, shutdown: &Shutdown) {
         let (network, token) = (self.clone(), shutdown.token().clone());
         let run = async move {
@@ -160,14 +161,16 @@ impl Network {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut told = String::new();
         loop {
-            // Cancel-safe, all three: a notification that is not taken is kept, a tick is due the next time.
+            // All three branches are cancel-safe: a pending notification is retained, and a missed tick fires in the
+            // next iteration.
             tokio::select! {
                 biased;
                 () = token.cancelled() => return,
                 () = self.wanted.notified() => {}
                 _ = ticks.tick() => {}
             }
-            // Others change the kernel while it is read, which fails then: nobody has to hear of that.
+            // Reading the kernel's state can fail if another process changes it at the same time, so retry once without
+            // logging.
             let outcome = match self.reconcile().await {
                 Ok(()) => Ok(()),
                 Err(_) => self.reconcile().await,
@@ -176,7 +179,7 @@ impl Network {
                 Ok(()) => told.clear(),
                 // The shutdown has closed the netlink connection.
                 Err(_) if token.is_cancelled() => return,
-                // The same again says nothing new.
+                // Do not log the same error repeatedly.
                 Err(error) if error == told => {}
                 Err(error) => {
                     tracing::warn!(error, "cannot configure the task network");
@@ -186,7 +189,7 @@ impl Network {
         }
     }
 
-    /// What a controller says of the network. Older than what is known, it says nothing.
+    /// Applies a controller's network configuration, unless its generation is older than the current one.
     pub fn follow(&self, message: &wire::FleetNetwork) {
         let fleet = match Fleet::from_message(message) {
             Ok(fleet) => fleet,
@@ -222,7 +225,7 @@ impl Network {
         self.wanted.notify_one();
     }
 
-    /// By which others know this host in tunnels, if it can have any.
+    /// Returns this host's WireGuard public key, or `None` if it cannot use WireGuard.
     pub(crate) fn public_key(&self) -> Option<PublicKey> {
         self.public_key.as_ref().ok().copied()
     }
@@ -231,7 +234,7 @@ impl Network {
         self.fleet.borrow().as_ref().is_some_and(|fleet| fleet.encrypted)
     }
 
-    /// The block that a task's address is in, as it is written.
+    /// Returns the CIDR block from which this instance assigns task addresses, as text.
     #[must_use]
     pub fn block(&self) -> Option<String> {
         self.fleet.borrow().as_ref().and_then(|fleet| fleet.block).map(|block| block.to_string())
@@ -243,7 +246,7 @@ impl Network {
         if texts.is_empty() { Ok(()) } else { Err(texts.join("; ")) }
     }
 
-    /// Makes the kernel what it should be, as far as it can be; what could not be done.
+    /// Applies as much of the desired state to the kernel as possible, and returns the parts that failed.
     async fn bring_up_to_date(&self) -> Result<Vec<Failure>, String> {
         let mut kernel = self.kernel.lock().await;
         let observed = kernel.observe().await?;
@@ -253,7 +256,7 @@ impl Network {
             link: Some(task.name.clone()),
             text: format!("hosts now use the task address {}; replace the task", task.address),
         }));
-        // Before the links: what is not to pass does not pass for a moment.
+        // Apply the firewall rules before creating links, so that forbidden traffic never passes, even briefly.
         if let Err(text) = kernel.firewall.follow(&filter).await {
             failures.push(Failure { link: None, text });
         }
@@ -266,18 +269,19 @@ impl Network {
         Ok(failures)
     }
 
-    /// What should be, of links and routes, and of what is let through.
+    /// Computes the desired links and routes, and the desired packet filter.
     fn wanted(&self, observed: &plan::Observed) -> (plan::Wanted, filter::Filter) {
         let fleet = self.fleet.borrow().clone();
         let mut state = self.state.lock();
         state.reserve(observed, fleet.as_deref());
-        // The link of a task that is leaving goes with its namespace, and is not to be made again.
+        // Skip tasks that are being released: their links disappear with their namespaces and must not be recreated.
         let process = |id: &str| self.pauses.holder(id)?.pid;
         let links = state
             .members
             .iter()
             .filter_map(|(id, member)| Some(TaskLink::new(id, member.address, process(id)?)));
-        // One whose process is gone has lost its network: the engine hears of it, and there is nothing to repair.
+        // A task whose pause process has exited has lost its network. The task engine is notified of the exit, and
+        // there is nothing to repair.
         let tasks: Vec<TaskLink> = links.filter(TaskLink::has_end).collect();
         let said = |(id, member): (&String, &Member)| {
             let said = filter::Said {
@@ -312,13 +316,13 @@ impl Network {
         (wanted, filter)
     }
 
-    /// Takes over the addresses of the tasks that are there.
+    /// Recovers the addresses of existing tasks from their pause containers.
     pub(crate) fn adopt(&self) {
         let addresses = self.pauses.tasks().into_iter().filter_map(|(id, address)| Some((id, address?)));
         self.state.lock().members.extend(addresses.map(|(id, address)| (id, Member::new(address))));
     }
 
-    /// What the manifest says of the groups of tasks that were adopted.
+    /// Fills in an adopted task's security groups, host isolation and VPC interface from the manifest.
     pub(crate) fn know_groups(&self, desired: &DesiredTask) {
         let mut state = self.state.lock();
         if let Some(member) = state.members.get_mut(&desired.id) {
@@ -329,12 +333,13 @@ impl Network {
         state.announce();
     }
 
-    /// Tells the resolver the VPC of each task from now on.
+    /// Registers the DNS resolver, which is then sent the VPC of each task after every change.
     pub(crate) fn announce_tasks_to(&self, names: Arc<Names>) {
         self.state.lock().names = Some(names);
     }
 
-    /// The attribute that lists the addresses which tasks must not get, these servers among them.
+    /// Records the addresses of `servers`, and returns the instance attribute that lists all addresses that tasks must
+    /// not be assigned.
     pub(crate) fn host_networks(&self, servers: Vec<Ipv4Addr>) -> ecs::Attribute {
         let reserved = &mut self.state.lock().reserved;
         reserved.servers = servers.into_iter().collect();
@@ -355,7 +360,7 @@ impl Member {
         Self { address, groups: Vec::new(), keeps_off_host: false, interface: None, is_attached: false }
     }
 
-    /// Its address, if that is from its subnet.
+    /// Returns the task's address if it was allocated from the task's VPC subnet.
     fn subnet_address(&self) -> Option<Ipv4Addr> {
         self.interface.as_ref()?.address.parse().ok().filter(|given| *given == self.address)
     }
@@ -364,13 +369,14 @@ impl Member {
 // === impl State ===
 
 impl State {
-    /// The address of a task. One is taken when it has none; none is free, when there is none.
+    /// Returns a task's address, and allocates one if it has none. Returns `None` if no address is free.
     fn enter(&mut self, task: &DesiredTask, block: Block) -> Option<Ipv4Addr> {
         if let Some(member) = self.members.get(&task.id) {
             return Some(member.address);
         }
         let used: BTreeSet<Ipv4Addr> = self.members.values().map(|member| member.address).collect();
-        // The controllers may not know all that this host uses, for example after a restore.
+        // Check the address that the controllers assigned. They may not know every address in use on this host, for
+        // example after a restore.
         let given = task.interface.as_ref().and_then(|interface| interface.address.parse().ok());
         let given = given.filter(|given| !used.contains(given) && !self.reserved.contains(*given));
         let address = given.or_else(|| self.pool.take(block, &used, Instant::now()))?;
@@ -403,7 +409,7 @@ impl State {
     }
 }
 
-/// Removes the network of tasks from this host.
+/// Removes the task network from this host.
 pub(crate) async fn remove_all() -> Result<(), String> {
     let lock = lock::Lock::take()?;
     let shutdown = Shutdown::new();

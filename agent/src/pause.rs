@@ -1,9 +1,9 @@
-//! Containers that only wait: each holds the namespaces that the containers of one task share. A task has one when it has an
-//! address of its own ([`crate::network`]), or when its definition says that its processes see each other (`pidMode`) or share
-//! memory (`ipcMode`).
+//! Pause containers: idle containers that hold the namespaces which the containers of one task share. A task has one if
+//! it has its own IP address ([`crate::network`]), or if its definition shares the process namespace (`pidMode`) or the
+//! IPC namespace (`ipcMode`).
 //!
-//! They are made before the first container of their task, and removed after the last one has ended. Their labels say whose
-//! they are and with which address, and that is where a later run of the agent learns it from.
+//! A pause container is created before the first container of its task, and removed after the last one has exited. Its
+//! labels record the task and the address, from which a restarted agent recovers them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -24,9 +24,9 @@ mod sandbox;
 
 use sandbox::Sandbox;
 
-/// The name that one with an address has among the containers of its task. Source: ECS agent.
+/// The container name of a pause container that has an IP address. Source: ECS agent.
 pub const NETWORK: &str = "~internal~ecs~pause";
-/// The name of one that has none. Source: ECS agent.
+/// The container name of a pause container without an IP address. Source: ECS agent.
 pub const NAMESPACE: &str = "~internal~ecs~pause~namespace";
 
 /// The pause containers of one instance.
@@ -35,36 +35,37 @@ pub struct Pauses {
     instance_id: String,
     of_tasks: Mutex<BTreeMap<String, Pause>>,
     has_sandboxes: AtomicBool,
-    /// Who answers the tasks whose network they hold.
+    /// The DNS resolver for tasks whose network namespace belongs to a pause container.
     names: OnceLock<Arc<Names>>,
 }
 
-/// A pause container that runs.
+/// A running pause container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
-    /// The runtime's id.
     pub(crate) runtime_id: String,
-    /// Its process, when it is on this host.
+    /// The container's process id, if it runs on this host.
     pub(crate) pid: Option<u32>,
 }
 
-/// The one of a task, or what is there of it yet.
+/// The state of a task's pause container, which may not be created or started yet.
 #[derive(Clone, Debug, Default)]
 struct Pause {
     runtime_id: Option<String>,
     address: Option<Ipv4Addr>,
-    /// None as long as it does not run, and once it has ended.
+    /// The running container. `None` before it starts and after it exits.
     holder: Option<Holder>,
     has_ended: bool,
-    /// Where the containers of its task are, when they are kept from the host's kernel.
+    /// The gVisor sandbox, if the task's containers are isolated from the host's kernel.
     sandbox: Option<Sandbox>,
-    /// Its task has ended.
+    /// Whether the task has ended and the pause container is being removed.
     is_leaving: bool,
-    /// Held by whoever makes it, or takes it away: containers of a task may be made at the same time.
+    /// Serialises the creation and removal of the pause container, because a task's containers can be created
+    /// concurrently.
     gate: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Whether the containers of a task share more than a network.
+/// Returns whether a task's containers share a process or IPC namespace, which requires a pause container in any
+/// network mode.
 pub(crate) fn is_needed(definition: &ecs::TaskDefinition) -> bool {
     definition.pid_mode() == ecs::PidMode::Task || definition.ipc_mode() == ecs::IpcMode::Task
 }
@@ -72,7 +73,7 @@ pub(crate) fn is_needed(definition: &ecs::TaskDefinition) -> bool {
 // === impl Pauses ===
 
 impl Pauses {
-    /// Those of an instance. None is known yet.
+    /// Creates an empty set of pause containers for an instance.
     #[must_use]
     pub fn new(runtime: Arc<dyn Runtime>, instance_id: &str) -> Arc<Self> {
         Arc::new(Self {
@@ -84,12 +85,12 @@ impl Pauses {
         })
     }
 
-    /// Has tasks with an address of their own ask for names here.
+    /// Sets the DNS resolver for tasks that have their own IP address.
     pub(crate) fn resolve_with(&self, names: Arc<Names>) {
         let _ = self.names.set(names);
     }
 
-    /// Learns from the containers that are there which of them are such.
+    /// Recovers the pause containers and sandboxes among the existing containers, by their labels.
     pub(crate) fn adopt(&self, found: &[runtime::Container]) {
         let mut of_tasks = self.of_tasks.lock();
         for container in found {
@@ -112,7 +113,7 @@ impl Pauses {
         }
     }
 
-    /// Holds namespaces for a task; the same again when that is done.
+    /// Creates and starts a task's pause container, or returns the one that is already running.
     pub(crate) async fn hold(&self, task: &DesiredTask, address: Option<Ipv4Addr>) -> Result<Holder, String> {
         let gate = self.change(&task.id, |pause| {
             pause.address = address;
@@ -139,13 +140,13 @@ impl Pauses {
         Ok(holder)
     }
 
-    /// Whether that of a task has to be taken away: true once.
+    /// Marks a task's pause container for removal. Returns true only on the first call, and only if the task has one.
     pub(crate) fn begin_release(&self, task_id: &str) -> bool {
         let mut of_tasks = self.of_tasks.lock();
         of_tasks.get_mut(task_id).is_some_and(|pause| !std::mem::replace(&mut pause.is_leaving, true))
     }
 
-    /// Takes that of a task away.
+    /// Stops and removes a task's pause container and sandbox.
     pub(crate) async fn release(&self, task_id: &str) -> Result<(), runtime::Error> {
         let Some(gate) = self.of_tasks.lock().get(task_id).map(|pause| pause.gate.clone()) else {
             return Ok(());
@@ -162,24 +163,24 @@ impl Pauses {
         Ok(())
     }
 
-    /// That of a task, whether it runs or not.
+    /// Returns the runtime id of a task's pause container, whether or not it is running.
     #[must_use]
     pub fn runtime_id(&self, task_id: &str) -> Option<String> {
         self.of_tasks.lock().get(task_id)?.runtime_id.clone()
     }
 
-    /// That of a task, while it runs and is to stay.
+    /// Returns a task's pause container if it is running and not being removed.
     pub(crate) fn holder(&self, task_id: &str) -> Option<Holder> {
         self.of_tasks.lock().get(task_id).filter(|pause| !pause.is_leaving)?.holder.clone()
     }
 
-    /// A process in the network of a task that has an address of its own.
+    /// Returns the id of a process in the network namespace of a task that has its own IP address.
     pub(crate) fn in_network_of(&self, task_id: &str) -> Option<u32> {
         let of_tasks = self.of_tasks.lock();
         of_tasks.get(task_id).filter(|pause| pause.address.is_some())?.holder.as_ref()?.pid
     }
 
-    /// The task that this one is of, or that this is the sandbox of, unless that has ended.
+    /// Returns the task that a pause or sandbox container belongs to, unless that task has ended.
     pub(crate) fn task_of(&self, runtime_id: &str) -> Option<String> {
         let of_tasks = self.of_tasks.lock();
         let is_it = |pause: &Pause| {
@@ -190,14 +191,14 @@ impl Pauses {
         found.filter(|(_, pause)| !pause.is_leaving).map(|(id, _)| id.clone())
     }
 
-    /// Those that run and are to stay.
+    /// Returns the runtime ids of the pause containers that are running and not being removed.
     pub(crate) fn running(&self) -> Vec<String> {
         let of_tasks = self.of_tasks.lock();
         let staying = of_tasks.values().filter(|pause| !pause.is_leaving);
         staying.filter_map(|pause| Some(pause.holder.as_ref()?.runtime_id.clone())).collect()
     }
 
-    /// That of a task has ended. The number of its process may soon be another's.
+    /// Records that a task's pause container has exited, and forgets its process id, which may soon be reused.
     pub(crate) fn lose(&self, task_id: &str) {
         if let Some(pause) = self.of_tasks.lock().get_mut(task_id) {
             pause.holder = None;
@@ -205,22 +206,22 @@ impl Pauses {
         }
     }
 
-    /// Whether that of a task has ended. One that was never started may still be.
+    /// Returns whether a task's pause container has exited. False if it was never started, because it can still start.
     pub(crate) fn has_ended(&self, task_id: &str) -> bool {
         self.of_tasks.lock().get(task_id).is_some_and(|pause| pause.has_ended)
     }
 
-    /// The tasks that have one, those included that have ended, with their addresses.
+    /// Returns the id and address of every task that has a pause container, including tasks that have ended.
     pub(crate) fn tasks(&self) -> Vec<(String, Option<Ipv4Addr>)> {
         self.of_tasks.lock().iter().map(|(id, pause)| (id.clone(), pause.address)).collect()
     }
 
-    /// Whether a task has one that is not taken away yet.
+    /// Returns whether a task has a pause container that has not been removed yet.
     pub(crate) fn is_there(&self, task_id: &str) -> bool {
         self.of_tasks.lock().contains_key(task_id)
     }
 
-    /// Starts and removes a container that does nothing, to test the runtime. False if the runtime did not respond.
+    /// Tests the runtime by starting and removing an idle container. Returns false if the runtime did not respond.
     pub(crate) async fn try_container(&self) -> bool {
         let launch = Launch {
             name: format!("berth-health-check-{}", self.instance_id.get(..12).unwrap_or(&self.instance_id)),
@@ -242,12 +243,12 @@ impl Pauses {
         !matches!(trial.await, Err(runtime::Error::Unavailable(_)))
     }
 
-    /// The instance that the containers are labelled with.
+    /// Returns the id of the instance that the containers are labelled with.
     pub(crate) fn instance_id(&self) -> &str {
         &self.instance_id
     }
 
-    /// The name of the pause image, which is imported if it is missing.
+    /// Returns the name of the pause image, after importing the image if it is missing.
     pub(crate) async fn image(&self) -> Result<&'static str, String> {
         self.bring_image().await.map(|()| image::NAME)
     }
@@ -292,7 +293,7 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
         definition: ecs::ContainerDefinition {
             name: Some(name.to_owned()),
             image: Some(image::NAME.to_owned()),
-            // What containers that share its network see as their name and their hosts.
+            // Containers that share this network namespace inherit its host name and `/etc/hosts`.
             hostname: address.map(host_name),
             extra_hosts: address.map(own).into_iter().collect(),
             docker_options: address.and_then(|address| name_options(task, address)),
@@ -309,12 +310,14 @@ fn launch(task: &DesiredTask, instance_id: &str, address: Option<Ipv4Addr>) -> L
     }
 }
 
-/// The host name and resolver settings that a container asks for. They belong to the container that owns the network.
+/// Returns the host name and resolver settings that the task's containers request. They must be set on the pause
+/// container, which owns the network namespace.
 fn name_options(task: &DesiredTask, address: Ipv4Addr) -> Option<ecs::DockerOptions> {
     let mut names =
         task.definition.containers.iter().find_map(|one| one.docker_options.as_ref()?.names.clone())?;
     if let Some(hostname) = &names.hostname {
-        // One line with the qualified name first, as Docker writes it: `hostname -f` reads it from there.
+        // Add one `/etc/hosts` line with the qualified name first, as Docker does, because `hostname -f` reads it from
+        // there.
         let qualified = names.domain_name.as_ref().map(|domain| format!("{hostname}.{domain} "));
         names.extra_hosts.push(format!("{}{hostname}:{address}", qualified.unwrap_or_default()));
     }

@@ -1,4 +1,4 @@
-//! Whether the agents of this process have a session, for `/readyz`.
+//! Tracks whether every agent in this process has a session with a controller, for `/readyz`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,20 +13,20 @@ pub struct Presence {
     readiness: Readiness,
 }
 
-/// Held for as long as a session is open.
+/// A guard that counts a session as open until it is dropped.
 #[derive(Debug)]
 pub struct Open(Arc<Presence>);
 
 // === impl Presence ===
 
 impl Presence {
-    /// A process with this many agents, none of which has a session.
+    /// Creates the counter for a process with this many agents, none of which has a session yet.
     #[must_use]
     pub fn new(agents: usize, readiness: Readiness) -> Arc<Self> {
         Arc::new(Self { agents, open: AtomicUsize::new(0), readiness })
     }
 
-    /// One more session.
+    /// Counts a new session, and reports readiness once every agent has one.
     #[must_use]
     pub fn open(self: &Arc<Self>, controller: &str) -> Open {
         let open = self.open.fetch_add(1, Ordering::SeqCst) + 1;

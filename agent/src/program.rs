@@ -1,4 +1,4 @@
-//! Programs of the host that speak for a part of the kernel.
+//! Runs the host's command-line tools that configure the kernel, such as `nft` and `wg`.
 
 use std::process::Stdio;
 
@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::limits;
 
-/// Runs a program on this input; what it printed, or why it failed.
+/// Runs a command with `input` on its standard input. Returns its standard output, or an error message if it fails.
 pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let told = || format!("{program} {}", arguments.join(" "));
     let mut command = Command::new(program);
@@ -15,7 +15,7 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Resul
     let mut child = command.kill_on_drop(true).spawn().map_err(|error| format!("{}: {error}", told()))?;
     let talk = async {
         if let Some(mut stdin) = child.stdin.take() {
-            // One that ends without reading says why on its own.
+            // Ignore write errors: a command that exits without reading its input reports its own error.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
         child.wait_with_output().await

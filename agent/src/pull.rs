@@ -1,10 +1,11 @@
-//! Pulls from the built-in registry, without any configuration of the container engine.
+//! Pulls images from the built-in registry, without any configuration of the container runtime.
 //!
 //! ```text
-//! engine ─ HTTP on loopback ─► endpoint ─► source ─ gRPC with the host's credential ─► any controller
+//! runtime ─ HTTP on loopback ─► endpoint ─► source ─ gRPC with the host's credential ─► any controller
 //! ```
 //!
-//! Each pull has its own port, password and connections, and serves one image. `docs/adr/0045-host-pulls.md` has the reasons.
+//! Each pull has its own port, password and connections, and serves one image. `docs/adr/0045-host-pulls.md` has the
+//! reasons.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,28 +30,27 @@ use endpoint::Endpoint;
 use source::{Retry, Source};
 pub use wire::image_use::Workload;
 
-/// The built-in registry, as one instance reaches it.
+/// An instance's client for the built-in registry.
 pub struct Registry {
-    /// The instance.
     pub instance_id: String,
-    /// The session's controller, and the addresses of all.
+    /// The controller of the current session, and the addresses of all controllers.
     pub controllers: Arc<Controllers>,
-    /// Opens connections.
+    /// Opens gRPC connections to controllers.
     pub channels: Arc<Channels>,
     /// Signs requests.
     pub signer: Signer,
-    /// For passwords, jitter and the choice of a controller.
+    /// Randomness for passwords, jitter and the choice of a controller.
     pub entropy: Entropy,
-    /// Where the endpoints run.
+    /// The scope in which the loopback endpoints are spawned.
     pub shutdown: Shutdown,
 }
 
 /// Why an image was not resolved.
 #[derive(Debug)]
 pub(crate) enum Unresolved {
-    /// The workload may not use it, even if it is cached.
+    /// The workload may not use the image, even if it is cached.
     Denied(Error),
-    /// It does not exist, or no controller responded.
+    /// The image does not exist, or no controller responded.
     Failed(Error),
 }
 
@@ -97,7 +97,7 @@ impl Registry {
         })
     }
 
-    /// Makes the engine pull the image with this digest and store it under [`image_name::by_digest`].
+    /// Makes the container runtime pull the image with this digest and store it under [`image_name::by_digest`].
     pub(crate) async fn pull(
         &self,
         runtime: &dyn Runtime,
@@ -113,7 +113,8 @@ impl Registry {
             (format!("{}@{digest}", endpoint.repository()), image_name::by_digest(image, digest));
         let pull = async {
             match runtime.pull_as(&from, endpoint.credentials(), &name, progress).await {
-                // Docker downloads a layer once for all concurrent pulls, perhaps from the endpoint of an abandoned one.
+                // Retry once. Docker shares a layer's download among concurrent pulls, so it may have used the endpoint
+                // of an abandoned pull.
                 Err(Error::Refused(text))
                     if text.contains("connection refused") && endpoint.was_reached() =>
                 {
@@ -139,7 +140,8 @@ impl Registry {
         })
     }
 
-    /// Separate connections keep layers from delaying the session's heartbeats.
+    /// Creates the source for one pull. It has separate connections, so that layer downloads do not delay the session's
+    /// heartbeats.
     fn source(&self, image_use: &wire::ImageUse) -> Source {
         let channels = self.controllers.names().into_iter().map(|address| self.channels.apart(&address));
         Source::new(channels, &self.signer, image_use.clone(), self.entropy.clone())

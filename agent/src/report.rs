@@ -1,7 +1,8 @@
-//! The outbox: reports on their way to a controller.
+//! The outbox of task reports that are waiting to be sent to a controller.
 //!
-//! Only the newest report of a task is kept, for it tells everything. A report stays until a controller has acknowledged
-//! it: what a session did not get acknowledged, the next one sends again.
+//! Only the newest report of each task is retained, because a report contains the task's whole state. A report stays
+//! until a controller has acknowledged it, so a new session resends the reports that the previous one left
+//! unacknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::limits;
 
-/// Reports and stop candidates that a controller does not have yet.
+/// Task reports and stop candidates that no controller has received yet.
 #[derive(Debug, Default)]
 pub struct Outbox {
     state: Mutex<State>,
@@ -36,7 +37,7 @@ struct Sent {
 // === impl Outbox ===
 
 impl Outbox {
-    /// Keeps reports until they are acknowledged.
+    /// Queues reports, which are retained until they are acknowledged.
     pub fn put(&self, reports: Vec<Arc<wire::TaskReport>>) {
         let mut state = self.state.lock();
         reports.into_iter().for_each(|report| state.keep(report));
@@ -44,7 +45,7 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// Offers tasks to be stopped, instead of those that were offered before.
+    /// Queues the tasks that the agent proposes to stop, replacing any candidates that were not sent yet.
     pub fn offer(&self, generation: u64, task_ids: Vec<String>, services: BTreeMap<String, String>) {
         let candidates =
             (!task_ids.is_empty()).then_some(wire::StopCandidates { generation, task_ids, services });
@@ -52,20 +53,20 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// A new session begins: what the last one left unacknowledged is to be sent again, from number 1.
+    /// Prepares for a new session: requeues all unacknowledged reports and restarts the sequence numbers at 1.
     pub fn begin_session(&self) {
         let mut state = self.state.lock();
         state.take_back();
         state.sequence = 0;
     }
 
-    /// Nothing was acknowledged for too long: everything is to be sent again.
+    /// Requeues all unacknowledged reports. Called when the acknowledgement times out.
     pub fn resend(&self) {
         self.state.lock().take_back();
         self.changed.notify_one();
     }
 
-    /// The next message, when there is something to say and the controller keeps up.
+    /// Returns the next message to send. Returns `None` if nothing is queued or too many messages are unacknowledged.
     pub fn next_message(&self) -> Option<wire::agent_message::Message> {
         let mut state = self.state.lock();
         if let Some(candidates) = state.candidates.take() {
@@ -86,7 +87,7 @@ impl Outbox {
         Some(wire::agent_message::Message::Reports(wire::Reports { sequence, tasks }))
     }
 
-    /// Everything up to this number has arrived for good: which tasks, in which versions.
+    /// Acknowledges all messages up to this sequence number. Returns the task id and version of each report in them.
     pub fn acknowledge(&self, sequence: u64) -> Vec<(String, u64)> {
         let mut state = self.state.lock();
         let mut acknowledged = Vec::new();
@@ -101,20 +102,20 @@ impl Outbox {
         acknowledged
     }
 
-    /// Whether a message is under way without an acknowledgement.
+    /// Returns whether any sent message is still unacknowledged.
     #[must_use]
     pub fn is_unacknowledged(&self) -> bool {
         !self.state.lock().sent.is_empty()
     }
 
-    /// Reports that no controller has.
+    /// Returns the number of reports that are queued or unacknowledged.
     #[must_use]
     pub fn backlog(&self) -> usize {
         let state = self.state.lock();
         state.waiting.len() + state.sent.iter().map(|sent| sent.reports.len()).sum::<usize>()
     }
 
-    /// Waits until there may be something to say.
+    /// Waits until there may be a message to send.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -1,7 +1,7 @@
-//! What an agent needs of whatever runs its containers, in the words of ECS.
+//! The interface between the agent and a container runtime, in ECS's terms.
 //!
-//! An operation may be repeated: an agent that lost the answer asks again, and gets the outcome it would have got. A
-//! runtime shows and touches only containers with the label of its own instance.
+//! Operations are idempotent: an agent that lost a response repeats the call and gets the same outcome. A runtime lists
+//! and changes only containers that have the label of its own instance.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +28,7 @@ pub mod reach;
 pub mod sim;
 pub(crate) mod size;
 
-/// The labels of a container, by which an operator finds it and its agent knows it again.
+/// Container labels, by which operators find containers and a restarted agent recognises them.
 pub mod label {
     /// Name of the cluster.
     pub const CLUSTER: &str = "com.amazonaws.ecs.cluster";
@@ -40,34 +40,34 @@ pub mod label {
     pub const FAMILY: &str = "com.amazonaws.ecs.task-definition-family";
     /// Revision of the task definition.
     pub const REVISION: &str = "com.amazonaws.ecs.task-definition-version";
-    /// Id of the instance whose agent made the container.
+    /// Id of the instance whose agent created the container.
     pub const CONTAINER_INSTANCE: &str = "berth.container-instance";
     /// Id of the task.
     pub const TASK: &str = "berth.task";
     /// Group of the task, such as `service:web`.
     pub const GROUP: &str = "berth.group";
-    /// Id of the task whose namespaces the container holds; such a container is none of the task's own.
+    /// Id of the task whose namespaces this pause container holds. It is not one of the task's own containers.
     pub const PAUSE: &str = "berth.pause";
-    /// Id of the task in whose sandbox the container is the first; it is none of the task's own either.
+    /// Id of the task whose sandbox has this container as its first. It is not one of the task's own containers.
     pub const SANDBOX: &str = "berth.sandbox";
     /// The names of the task's persistent volumes, separated by commas.
     pub const VOLUMES: &str = "berth.volumes";
-    /// The container may run only while the host holds a lease.
+    /// Marks a container that may run only while the host holds a lease.
     pub const FENCED: &str = "berth.fenced";
-    /// The source of the volume that this container copies. It belongs to no task.
+    /// Marks a container that copies a volume, and names the volume's source. Such a container belongs to no task.
     pub const TOOLBOX: &str = "berth.toolbox";
-    /// The address of the task, if it has one of its own.
+    /// The task's IP address, if it has its own.
     pub const ADDRESS: &str = "berth.address";
-    /// Ports of the host that were chosen for the port ranges of the container.
+    /// The host ports that were chosen for the container's port ranges.
     pub const PORT_RANGES: &str = "berth.port-ranges";
-    /// Options of the log driver `awslogs`, as JSON, of a container that asked for it.
+    /// The options of the `awslogs` log driver as JSON, if the container uses that driver.
     pub const LOG: &str = "berth.log";
 }
 
-/// Why an operation failed.
+/// An error from the container runtime.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
-    /// The runtime does not answer: nothing is known of the outcome, and the operation is worth repeating.
+    /// The outcome of the operation is unknown, and it should be retried.
     #[error("the container runtime is not responding: {0}")]
     Unavailable(String),
     /// There is no such container, image or volume.
@@ -76,29 +76,28 @@ pub enum Error {
     /// A host port that the container needs is still taken; another container may be about to release it.
     #[error("{0}")]
     PortTaken(String),
-    /// The runtime refused.
+    /// The runtime rejected the operation.
     #[error("{0}")]
     Refused(String),
 }
 
-/// What a host and its runtime are.
+/// The resources and capabilities of a host and its container runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
-    /// Cores.
+    /// The number of CPU cores.
     pub cpus: u32,
-    /// MiB.
     pub memory_mib: u64,
-    /// The disk that images and containers live on, in MiB, when it can be told.
+    /// The size in MiB of the disk that holds images and containers, if it is known.
     pub disk_mib: Option<u64>,
-    /// As ECS spells it: `linux` or `windows`.
+    /// The operating system, as ECS spells it: `linux` or `windows`.
     pub os_type: String,
-    /// As ECS spells it: `x86_64` or `arm64`.
+    /// The CPU architecture, as ECS spells it: `x86_64` or `arm64`.
     pub cpu_architecture: String,
     /// Version of the runtime.
     pub version: String,
-    /// Log drivers that a container may ask for.
+    /// The log drivers that containers can use.
     pub log_drivers: Vec<String>,
-    /// Drivers that a volume may ask for.
+    /// The drivers that volumes can use.
     pub volume_drivers: Vec<String>,
     /// Capabilities as attribute names, without the log drivers.
     pub capabilities: Vec<String>,
@@ -107,255 +106,242 @@ pub struct Host {
 /// An image on the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The runtime's own id.
+    /// The runtime's id of the image.
     pub id: String,
-    /// `sha256:…` of its manifest in the registry; empty for an image that never was in one.
+    /// The `sha256:…` digest of the image's manifest in the registry. Empty if the image was never in a registry.
     pub digest: String,
-    /// Whether it was pulled from the built-in registry.
+    /// Whether the image was pulled from the built-in registry.
     pub is_builtin: bool,
 }
 
-/// A directory or volume that a container sees.
+/// A directory or volume that is mounted into a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
     /// A path on the host, or the name of a volume.
     pub source: String,
-    /// Where the container sees it.
+    /// The mount point inside the container.
     pub container_path: String,
-    /// It cannot write there.
     pub read_only: bool,
 }
 
 /// A volume that a task needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// Unique on the host.
+    /// The volume's name, which is unique on the host.
     pub name: String,
-    /// By which it is found again. One that is labelled with a task goes with it.
+    /// Labels that identify the volume later. A volume with a task's label is removed with that task.
     pub labels: BTreeMap<String, String>,
-    /// What keeps its content; the runtime's own driver when empty.
+    /// The volume driver. If empty, the runtime's default driver is used.
     pub driver: String,
-    /// What the driver is told.
+    /// Options for the volume driver.
     pub options: BTreeMap<String, String>,
-    /// Somebody else made it: when it is not there, it is missing.
+    /// Whether the volume is provisioned externally. If so, a missing volume is an error and is not created.
     pub must_exist: bool,
 }
 
-/// What the containers of a task may use together.
+/// The resource limits that all containers of a task share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TaskLimits {
-    /// Memory.
     pub memory_mib: Option<u32>,
-    /// Time on processors.
+    /// The CPU limit, in ECS CPU units.
     pub cpu_units: Option<u32>,
-    /// Its part of the processors when there is not enough for everybody, already within the runtime's bounds.
+    /// The task's relative CPU weight under contention, already clamped to the runtime's range.
     pub cpu_shares: i64,
 }
 
-/// One container to create. What comes straight from the task definition is read there.
+/// The parameters for creating one container. Settings that come unchanged from the task definition are read from
+/// `definition`.
 #[derive(Clone, Default)]
 pub struct Launch {
-    /// Unique on the host.
+    /// The container's name, which is unique on the host.
     pub name: String,
-    /// [`label`] and those of the definition.
+    /// Berth's labels ([`label`]) and the labels from the container definition.
     pub labels: BTreeMap<String, String>,
-    /// The container, overrides merged in.
+    /// The container definition, with overrides applied.
     pub definition: ecs::ContainerDefinition,
     /// Never [`ecs::NetworkMode::Unspecified`].
     pub network_mode: ecs::NetworkMode,
-    /// The container whose namespaces it shares: that of its network in mode awsvpc, and those of which `pid_mode` and
-    /// `ipc_mode` say so.
+    /// The container whose namespaces this container joins: the network namespace in `awsvpc` mode, and the process and
+    /// IPC namespaces if `pid_mode` and `ipc_mode` say so.
     pub namespaces_of: Option<String>,
-    /// The sandbox that it is in, by the runtime's id of its first container; empty for that one itself.
+    /// The sandbox to run in, as the runtime id of its first container. An empty string creates a new sandbox.
     pub sandbox: Option<String>,
-    /// How processes see each other.
+    /// The process namespace that the container uses.
     pub pid_mode: ecs::PidMode,
-    /// How processes share memory.
+    /// The IPC namespace that the container uses.
     pub ipc_mode: ecs::IpcMode,
-    /// By which the runtime knows the limits that it shares with the other containers of its task.
+    /// The runtime's name for the limits that the container shares with the other containers of its task, from
+    /// [`Runtime::limit_task`].
     pub limited_by: Option<String>,
-    /// CPU shares, already within the runtime's bounds.
+    /// CPU shares, already clamped to the runtime's range.
     pub cpu_shares: i64,
-    /// The most CPU it may use, when the task has a limit.
+    /// The container's CPU limit, if the task has one.
     pub cpu_limit_units: Option<u32>,
-    /// The most memory it may use.
+    /// The container's hard memory limit.
     pub memory_limit_mib: Option<u32>,
-    /// The most it may write to its own file system, where the runtime can limit that.
+    /// The size limit of the container's writable layer, if the runtime can enforce one.
     pub disk_limit_mib: Option<u32>,
-    /// The GPUs that it has to itself.
+    /// The GPUs that are reserved for the container.
     pub gpu_ids: Vec<String>,
-    /// Links as `NAME:ALIAS`, with names unique on the host.
+    /// Links to other containers as `NAME:ALIAS`, where `NAME` is the container's unique name on the host.
     pub links: Vec<String>,
-    /// Containers whose volumes it sees, with names unique on the host.
+    /// Containers whose volumes are also mounted into this container, by their unique names on the host.
     pub volumes_from: Vec<String>,
-    /// What it sees of the host.
+    /// The host directories and volumes to mount.
     pub mounts: Vec<Mount>,
-    /// Ports of the host that are not to be chosen for its port ranges: others have them or may get them.
+    /// Host ports that must not be chosen for the container's port ranges, because other containers have them or may
+    /// get them.
     pub taken_ports: Arc<Requirements>,
-    /// What the agent made for it on the host, which must be there whenever it starts.
+    /// Files that the agent created on the host for the container. They must exist whenever it starts.
     pub files: Vec<Mount>,
-    /// Between SIGTERM and SIGKILL.
+    /// The time between SIGTERM and SIGKILL.
     pub stop_timeout: Duration,
 }
 
-/// How far a container is.
+/// The lifecycle state of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It was never started.
+    /// The container has never been started.
     Created,
-    /// It runs.
     Running,
-    /// It ended.
     Exited,
 }
 
-/// One container as the runtime sees it.
+/// The state of a container, as the runtime reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// The runtime's id.
     pub runtime_id: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// How far it is.
     pub status: Status,
-    /// With what it ended.
+    /// The exit code, once the container has exited.
     pub exit_code: Option<i32>,
-    /// It was killed because it used more memory than it may.
+    /// Whether the container was killed for exceeding its memory limit.
     pub out_of_memory: bool,
-    /// What its health check says.
+    /// The result of the container's health check.
     pub health: Health,
-    /// When it was started last.
+    /// When the container was last started.
     pub started_at_ms: Option<i64>,
-    /// When it ended last.
+    /// When the container last exited.
     pub finished_at_ms: Option<i64>,
-    /// Ports of the host that lead to it.
+    /// The host ports that are mapped to the container.
     pub network_bindings: Vec<ecs::NetworkBinding>,
-    /// Its first process, while it runs on this host.
+    /// The id of the container's main process, while it runs on this host.
     pub pid: Option<u32>,
 }
 
-/// What only the runtime knows of a container, for whoever asks about it from inside.
+/// Details of a container that only the runtime knows, for metadata requests from inside the task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// Its name on the host.
+    /// The container's name on the host.
     pub name: String,
-    /// The runtime's id of its image.
+    /// The runtime's id of the container's image.
     pub image_id: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// When it was made, as RFC 3339 has it.
+    /// The creation time, in RFC 3339 format.
     pub created_at: String,
-    /// What of the host it sees, by the path inside.
+    /// The sources of the container's mounts, keyed by their path inside the container.
     pub mounts: BTreeMap<String, String>,
-    /// Its networks, by their mode.
+    /// The container's networks, keyed by network mode.
     pub networks: BTreeMap<String, Network>,
-    /// What its health check said last.
+    /// The result of the latest health check.
     pub health: Option<HealthDetails>,
 }
 
 /// The addresses of a container in a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
-    /// IPv4.
     pub ipv4: Vec<String>,
-    /// IPv6.
     pub ipv6: Vec<String>,
-    /// Of its interface.
+    /// The MAC address of the container's interface.
     pub mac: String,
 }
 
-/// What a health check said last.
+/// The result of a container's latest health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthDetails {
-    /// When, as RFC 3339 has it.
+    /// The time of the result, in RFC 3339 format.
     pub since: Option<String>,
-    /// With what it ended.
+    /// The exit code of the health check command.
     pub exit_code: Option<i64>,
-    /// What it printed.
+    /// The output of the health check command.
     pub output: Option<String>,
 }
 
-/// One container in a list: less than [`Container`], and cheap.
+/// A container in a listing. It has fewer fields than [`Container`], and is cheaper to get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The runtime's id.
     pub runtime_id: String,
-    /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// How far it is.
     pub status: Status,
 }
 
-/// Something that happened to a container of this instance.
+/// A runtime event about a container of this instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Events may have been missed: compare everything.
+    /// Events may have been missed, so the state of all containers must be compared with the runtime's.
     Resync,
-    /// It ended.
+    /// A container exited.
     Exited {
-        /// The runtime's id.
         runtime_id: String,
-        /// With what.
         exit_code: i32,
-        /// When.
+        /// The time of the exit.
         at_ms: i64,
     },
-    /// Its health check changed its mind.
+    /// A container's health status changed.
     Health {
-        /// The runtime's id.
         runtime_id: String,
-        /// To what.
+        /// The new health status.
         health: Health,
     },
 }
 
-/// Which part of a container's log is wanted.
+/// Selects the part of a container's log to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogOptions {
-    /// Go on as the container writes.
+    /// Whether to keep streaming new output.
     pub follow: bool,
-    /// Lines from the end; all without.
+    /// The number of lines to read from the end, or `None` for all lines.
     pub tail: Option<u32>,
-    /// Nothing older, in nanoseconds since 1970.
+    /// Skips records older than this time, in nanoseconds since 1970.
     pub since_ns: Option<i64>,
 }
 
-/// A piece of a container's log.
+/// A chunk of a container's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
-    /// It was written to standard error.
+    /// Whether the record was written to standard error.
     pub is_stderr: bool,
-    /// When it was written, in nanoseconds since 1970.
+    /// When the record was written, in nanoseconds since 1970.
     pub at_ns: i64,
-    /// What was written.
     pub bytes: Bytes,
-    /// Something before it was written and is gone.
+    /// Whether log data before this record was discarded without being read.
     pub is_after_gap: bool,
 }
 
-/// How much of a container's log was written and is not read.
+/// The amount of a container's log that has been written but not read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unread {
-    /// So much.
+    /// The number of unread bytes.
     pub bytes: u64,
-    /// What the runtime keeps at most: beyond it the oldest goes.
+    /// The maximum number of bytes that the runtime retains. Beyond that, it discards the oldest data.
     pub most_bytes: u64,
 }
 
 type AskUnread = Box<dyn Fn() -> Option<Unread> + Send + Sync>;
 
-/// What is ahead of whoever follows a log, for somebody who looks on.
+/// A shared handle for measuring how far a log reader is behind the container's output.
 #[derive(Clone, Default)]
 pub struct Backlog(Arc<Mutex<Option<AskUnread>>>);
 
-/// Whatever runs the containers of one instance.
+/// A container runtime, which runs the containers of one instance.
 #[async_trait]
 pub trait Runtime: reach::Reach + Send + Sync + 'static {
-    /// Whether containers are only pretended: then what they would be given need not be there.
+    /// Returns whether containers are only simulated. If so, the resources that they would be given need not exist.
     fn is_simulated(&self) -> bool {
         false
     }
-    /// A cheap request that reads the runtime's table of containers. A deadlocked Docker still responds to a ping.
+    /// Checks the runtime's health with a cheap request that reads its container table. A ping is not enough, because a
+    /// deadlocked Docker still responds to it.
     async fn probe(&self) -> Result<(), Error> {
         self.list().await.map(drop)
     }
@@ -363,11 +349,11 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     fn is_stalled(&self) -> bool {
         false
     }
-    /// The host and what its runtime can do.
+    /// Returns the host's resources and the runtime's capabilities.
     async fn host(&self) -> Result<Host, Error>;
-    /// The image, when it is on the host.
+    /// Returns the image, or `None` if it is not on the host.
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error>;
-    /// Brings an image to the host, from a registry that asks for these credentials. Says meanwhile how far it is.
+    /// Pulls an image with the given registry credentials, and reports to `progress` while it does.
     async fn pull(
         &self,
         reference: &str,
@@ -384,64 +370,67 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
     ) -> Result<(), Error>;
     /// Gives an image another name.
     async fn tag(&self, image: &str, name: &str) -> Result<(), Error>;
-    /// Makes an image of the files in an archive, with a program to run.
+    /// Creates an image from the files in a tar archive, with `program` as the binary to run.
     async fn import(&self, reference: &str, archive: Vec<u8>, program: &str) -> Result<(), Error>;
-    /// Removes an image that no container uses; false when one does.
+    /// Removes an image. Returns false, and keeps the image, if a container uses it.
     async fn remove_image(&self, reference: &str) -> Result<bool, Error>;
-    /// Makes a volume, when it is not there and does not have to be.
+    /// Creates a volume if it does not exist. Returns an error instead if the volume is missing and has `must_exist`
+    /// set.
     async fn create_volume(&self, volume: &Volume) -> Result<(), Error>;
     /// Whether a volume exists.
     async fn has_volume(&self, _name: &str) -> Result<bool, Error> {
         Ok(true)
     }
-    /// The volumes that go with tasks of this instance: by their names, the ids of the tasks.
+    /// Returns the task-scoped volumes of this instance, as a map from volume name to task id.
     async fn task_volumes(&self) -> Result<BTreeMap<String, String>, Error>;
-    /// Removes a volume that no container uses; one that is used stays.
+    /// Removes a volume, unless a container uses it.
     async fn remove_volume(&self, name: &str) -> Result<(), Error>;
-    /// Holds the containers of a task to limits together: those whose launches name the answer. The same again when it is so
-    /// already. None where that is not possible.
+    /// Creates limits that a task's containers share, and returns their name for [`Launch::limited_by`]. Idempotent.
+    /// Returns `None` if the runtime cannot enforce such limits.
     async fn limit_task(&self, _task_id: &str, _limits: TaskLimits) -> Result<Option<String>, Error> {
         Ok(None)
     }
-    /// The tasks of this instance that are held to limits.
+    /// Returns the ids of this instance's tasks that have task-level limits.
     async fn limited_tasks(&self) -> Vec<String> {
         Vec::new()
     }
-    /// Forgets the limits of a task, unless something of it runs.
+    /// Removes a task's shared limits, unless one of its processes is still running.
     async fn unlimit_task(&self, _task_id: &str) -> Result<(), Error> {
         Ok(())
     }
-    /// Makes a container; its id. The id of the one that is there, when an earlier attempt made it.
+    /// Creates a container and returns its id. If an earlier attempt already created it, returns that container's id.
     async fn create(&self, launch: &Launch) -> Result<String, Error>;
-    /// Starts a container. It is no error when it runs.
+    /// Starts a container. Succeeds if it is already running.
     async fn start(&self, runtime_id: &str) -> Result<(), Error>;
-    /// Asks a container to end, ends it after the timeout (its own when none is given), and waits until it has ended.
+    /// Signals a container to stop, kills it after the timeout, and waits until it has exited. `None` uses the
+    /// container's own stop timeout.
     async fn stop(&self, runtime_id: &str, timeout: Option<Duration>) -> Result<(), Error>;
-    /// Lets a container that runs do nothing for a while. It is no error when it is paused.
+    /// Pauses a running container. Succeeds if it is already paused.
     async fn pause(&self, _runtime_id: &str) -> Result<(), Error> {
         Err(Error::Refused("this runtime cannot pause containers".to_owned()))
     }
-    /// Lets it go on. It is no error when it is not paused.
+    /// Resumes a paused container. Succeeds if it is not paused.
     async fn resume(&self, _runtime_id: &str) -> Result<(), Error> {
         Ok(())
     }
-    /// Removes a container that does not run. It is no error when it is gone.
+    /// Removes a container that is not running. Succeeds if it does not exist.
     async fn remove(&self, runtime_id: &str) -> Result<(), Error>;
-    /// One container of this instance, when there is one with this id.
+    /// Returns the state of a container, or `None` if this instance has no container with this id.
     async fn inspect(&self, runtime_id: &str) -> Result<Option<Container>, Error>;
-    /// Whether the runtime reports, perhaps after the exit, that a container ran out of memory when it exited.
+    /// Returns whether the runtime reports that a container ran out of memory when it exited. The report can arrive
+    /// after the exit.
     async fn reports_out_of_memory(&self, _runtime_id: &str, _exited_at_ms: i64) -> bool {
         false
     }
-    /// Every container of this instance.
+    /// Lists all containers of this instance.
     async fn list(&self) -> Result<Vec<Listed>, Error>;
-    /// What happens, from now on. It never ends; it is to be read by one reader at a time.
+    /// Returns an endless stream of future container events. Only one reader may consume events at a time.
     fn events(&self) -> BoxStream<'static, Event>;
-    /// The log of a container.
+    /// Streams the log of a container.
     fn logs(&self, runtime_id: &str, options: LogOptions) -> BoxStream<'static, Result<LogRecord, Error>>;
-    /// The log of a container for a reader who must keep up: as it is written, from this moment on, in nanoseconds since
-    /// 1970. It ends when all was read and `ended` is cancelled, or earlier: then it is to be followed again. Whoever has the
-    /// backlog can see what is ahead, where that can be seen.
+    /// Streams a container's log as it is written, starting at `since_ns` (nanoseconds since 1970), for a reader that
+    /// must keep up. The stream ends once `ended` is cancelled and everything has been read. If it ends earlier, the
+    /// caller must follow the log again. `backlog` reports the unread amount, if the runtime can measure it.
     fn follow_log(
         &self,
         runtime_id: &str,
@@ -452,22 +441,23 @@ pub trait Runtime: reach::Reach + Send + Sync + 'static {
         backlog.ask(|| None);
         self.logs(runtime_id, LogOptions { follow: true, tail: None, since_ns })
     }
-    /// What else is known of one container of this instance; none when there is none with this id.
+    /// Returns further details of a container of this instance, or `None` if there is no container with this id.
     async fn describe(&self, runtime_id: &str) -> Result<Option<Details>, Error>;
-    /// What a container uses now, as Docker tells it; none when it does not run.
+    /// Returns a container's current resource usage in Docker's stats format, or `None` if it is not running.
     async fn stats(&self, runtime_id: &str) -> Result<Option<serde_json::Value>, Error>;
-    /// How many bytes a container has written into itself; none where that cannot be told. It takes as long as looking at every file.
+    /// Returns the size in bytes of a container's writable layer, or `None` if it is unknown. This is slow, because it
+    /// examines every file.
     async fn written(&self, _runtime_id: &str) -> Result<Option<u64>, Error> {
         Ok(None)
     }
-    /// How full the disk is; none when it cannot be told.
+    /// Returns how full the runtime's disk is, or `None` if that is unknown.
     async fn disk_use(&self) -> Option<DiskUse>;
 }
 
 // === impl Launch ===
 
 impl fmt::Debug for Launch {
-    /// Its environment may have secrets in it by now.
+    /// Prints only the name, because the container's environment may contain secrets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Launch").field("name", &self.name).finish_non_exhaustive()
     }
@@ -476,21 +466,21 @@ impl fmt::Debug for Launch {
 // === impl Backlog ===
 
 impl Backlog {
-    /// From now on this is asked.
+    /// Sets the function that measures the unread part of the log.
     pub fn ask(&self, unread: impl Fn() -> Option<Unread> + Send + Sync + 'static) {
         *self.0.lock() = Some(Box::new(unread));
     }
 
-    /// Whether somebody has begun to read, so that there is an answer.
+    /// Returns whether a reader has started and has set the function that measures the backlog.
     #[must_use]
     pub fn is_asked(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// What is not read; none where that cannot be seen.
+    /// Returns the amount of unread log data, or `None` if it cannot be measured.
     pub async fn unread(&self) -> Option<Unread> {
         let ask = self.0.clone();
-        // A few questions to the file system. It ends before it is looked at, or never panics.
+        // The measurement makes a few blocking file system calls. If its task fails, the backlog counts as unknown.
         let asked = tokio::task::spawn_blocking(move || ask.lock().as_ref().and_then(|ask| ask())).await;
         asked.unwrap_or_default()
     }

@@ -1,8 +1,9 @@
-//! The container runtime `berth-sandbox`, which Docker starts in the place of runc for containers that share a sandbox of gVisor.
+//! The `berth-sandbox` container runtime, which Docker runs instead of runc for containers that share a gVisor sandbox.
 //!
-//! `runsc` puts a container into the sandbox of another when annotations of its specification say so, which Docker cannot write. And
-//! Docker takes a container to have ended when its process has, while all containers of a sandbox are one process. So this writes the
-//! annotations, and gives each container but the first a process that lives as long as it does and ends as it ended:
+//! `runsc` puts a container into another's sandbox based on annotations in its OCI specification, which Docker cannot
+//! set. Docker also considers a container exited when its process exits, but all containers of a sandbox are one
+//! process. So this runtime adds the annotations, and gives each container except the first a supervisor process (the
+//! keeper), which runs as long as the container and exits with its exit code:
 //!
 //! ```text
 //!  containerd-shim ► create ► runsc create
@@ -10,7 +11,7 @@
 //!  containerd-shim ► start ───┘
 //! ```
 //!
-//! Everything else is `runsc`'s.
+//! All other commands are passed to `runsc`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -23,55 +24,55 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-/// The name that Docker's configuration has for it.
+/// The name of this runtime in Docker's configuration.
 pub const RUNTIME: &str = "berth-sandbox";
-/// The first argument of the agent's program, when it is to be this.
+/// The first argument that makes the agent binary act as the sandbox runtime.
 pub const COMMAND: &str = "sandbox-runtime";
-/// The variable that says in whose sandbox a container is: that of the container with this id, or, when it is empty, one of its own.
-/// No process in the container sees it.
+/// The environment variable that selects a container's sandbox: the id of the container whose sandbox to join, or empty
+/// for a new sandbox. It is removed before the container's processes start.
 pub const VARIABLE: &str = "BERTH_SANDBOX";
 
-/// Before the arguments of runc: where `runsc` is.
+/// The option that gives the path of `runsc`. It precedes the runc arguments.
 const PROGRAM: &str = "--runsc";
-/// The command of a process that keeps a container.
+/// The internal command that runs a container's supervisor process.
 const KEEP: &str = "keep";
-/// What a container writes is on the host, where Docker looks for it and counts it.
+/// The `runsc` flags that make a container's writes go to the host's file system, where Docker reads and measures them.
 const FLAGS: [&str; 2] = ["--overlay2=none", "--file-access=shared"];
 
-/// In the folder of a container: where its keeper listens until it is started.
+/// The socket in the container's bundle directory on which its supervisor listens until the container starts.
 const SOCKET: &str = "keeper";
-/// What `runsc` goes by.
+/// The annotations from which `runsc` determines a container's sandbox.
 const KIND: &str = "io.kubernetes.cri.container-type";
 const SANDBOX_ID: &str = "io.kubernetes.cri.sandbox-id";
 const START: u8 = b's';
 const LEAVE: u8 = b'x';
-/// How often it is looked whether a keeper listens, and how many times.
+/// The interval and the number of attempts when polling for a supervisor's socket.
 const LOOK: (Duration, usize) = (Duration::from_millis(5), 1_000);
 
-/// How long commands in a container may take to end with it.
+/// How long a container's exit is delayed, so that its exec commands are seen to exit first.
 const PARTING: Duration = Duration::from_millis(150);
 
-/// The same for what is left of a sandbox.
+/// The interval and the number of attempts for deleting a container while its sandbox is still shutting down.
 const FAREWELL: (Duration, usize) = (Duration::from_millis(200), 10);
 
-/// With what a container ends whose sandbox is gone.
+/// The exit code of a container whose sandbox has died.
 const KILLED: u8 = 137;
 
-/// What runc would have been started with.
+/// A parsed runc command line.
 #[derive(Debug, PartialEq, Eq)]
 struct Call {
     runsc: OsString,
-    /// What stands before the command.
+    /// The global options, which precede the command.
     global: Vec<OsString>,
     command: String,
     arguments: Vec<OsString>,
 }
 
-/// Does what runc would do with these arguments; the exit code.
+/// Runs a runc command line and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     let done = Call::read(arguments).and_then(|call| call.carry_out());
     done.unwrap_or_else(|error| {
-        // Docker shows what is written here.
+        // Docker shows the runtime's stderr to the user.
         let _ = writeln!(io::stderr(), "{RUNTIME}: {error}");
         1
     })
@@ -92,7 +93,7 @@ impl Call {
             global.push(flag);
             global.extend(arguments.next_if(|_| has_value));
         }
-        // Without one, as in `runc --version`, there is nothing to add.
+        // The command may be absent, as in `runc --version`.
         let command = arguments.next().unwrap_or_default();
         let command = command.into_string().map_err(|_| "the command is not valid UTF-8")?;
         Ok(Self { runsc, global, command, arguments: arguments.collect() })
@@ -109,7 +110,7 @@ impl Call {
                 None => self.replace(),
             },
             "kill" => {
-                // One that was never started has nobody else to end it.
+                // If the container was never started, its supervisor is still waiting and must be told to exit.
                 ask(&self.bundle()?, LEAVE);
                 self.replace()
             }
@@ -128,7 +129,7 @@ impl Call {
         }
     }
 
-    /// The folder of the container: that of the file for errors.
+    /// Returns the container's bundle directory, which is the directory of the `--log` file.
     fn bundle(&self) -> Result<PathBuf, String> {
         let log = self.global.iter().skip_while(|flag| *flag != "--log").nth(1);
         let bundle = log.and_then(|log| Path::new(log).parent()).map(Path::to_owned);
@@ -148,17 +149,17 @@ impl Call {
         runsc
     }
 
-    /// Becomes `runsc`.
+    /// Replaces this process with `runsc`. Returns only on error.
     fn replace(&self) -> Result<u8, String> {
         let error = self.runsc(&self.command).args(&self.arguments).exec();
         Err(format!("start {}: {error}", self.runsc.display()))
     }
 
-    /// Makes a container in the sandbox of another, and its keeper.
+    /// Creates a container in another container's sandbox, and spawns its supervisor.
     fn create_member(&self) -> Result<u8, String> {
         let pid_file = self.value_of("--pid-file").ok_or("--pid-file is missing")?;
         let id = self.arguments.last().ok_or("the container id is missing")?;
-        // `runsc` would write the process of the sandbox there.
+        // Omit `--pid-file`, because `runsc` would write the sandbox's PID there instead of the supervisor's.
         let others = self.arguments.iter().filter(|one| *one != "--pid-file" && *one != pid_file);
         let status = self.runsc("create").args(others).status();
         let status = status.map_err(|error| format!("start {}: {error}", self.runsc.display()))?;
@@ -186,7 +187,8 @@ impl Call {
         Err("start the container's supervisor: it is not listening".to_owned())
     }
 
-    /// Starts a container when that is asked for, and lives as long as it. It has the container's streams, and its folder as its own.
+    /// Runs the supervisor: starts the container on request and waits until it exits. This process holds the
+    /// container's standard streams, and runs in its bundle directory.
     fn keep(&self) -> Result<u8, String> {
         let told = |error: io::Error| format!("supervise a container: {error}");
         let listener = UnixListener::bind(SOCKET).map_err(told)?;
@@ -198,21 +200,21 @@ impl Call {
         }
         let started = self.runsc("start").args(&self.arguments).status().map_err(told)?;
         fs::remove_file(SOCKET).map_err(told)?;
-        // Whoever asked may be gone; the container is there all the same.
+        // The caller may have disconnected, which does not affect the container.
         let _ = caller.write_all(&[code(started)]);
         drop((caller, listener));
         if !started.success() {
             return Ok(code(started));
         }
         let waited = self.runsc("wait").args(&self.arguments).stderr(Stdio::null()).output().map_err(told)?;
-        // Whoever waits for a command in the container has to be told before the container has ended, as in a kernel of one's own.
+        // Give exec clients time to see their commands exit before the container does, as they would without a sandbox.
         std::thread::sleep(PARTING);
         let ended = serde_json::from_slice::<Value>(&waited.stdout).ok();
         let status = ended.as_ref().and_then(|ended| ended["exitStatus"].as_u64());
         Ok(status.and_then(|status| u8::try_from(status).ok()).unwrap_or(KILLED))
     }
 
-    /// Deletes a container. One whose sandbox was killed can be deleted once the last of that is gone.
+    /// Deletes a container, with retries: if its sandbox was killed, deletion fails until the sandbox has fully exited.
     fn delete(&self) -> Result<u8, String> {
         let mut last = Ok(1);
         for _ in 0..FAREWELL.1 {
@@ -227,9 +229,10 @@ impl Call {
     }
 }
 
-/// Says something to the keeper of a container that was not started yet; none when there is no such keeper.
+/// Sends an order to the supervisor of a container that has not started, and returns its reply. Returns `None` if no
+/// supervisor is listening.
 fn ask(bundle: &Path, order: u8) -> Option<u8> {
-    // The path of the folder would be too long for a socket's.
+    // Use a relative path, because the bundle's full path is too long for a Unix socket address.
     std::env::set_current_dir(bundle).ok()?;
     let mut keeper = UnixStream::connect(SOCKET).ok()?;
     keeper.write_all(&[order]).ok()?;
@@ -238,7 +241,8 @@ fn ask(bundle: &Path, order: u8) -> Option<u8> {
     Some(answer[0])
 }
 
-/// Says in the specification of a container in which sandbox it is, if the container does: whose.
+/// Adds the sandbox annotations to a container's OCI specification if it sets [`VARIABLE`], and returns the variable's
+/// value.
 fn enclose(bundle: &Path) -> Result<Option<String>, String> {
     let mut sandbox = None;
     change(&bundle.join("config.json"), |specification| {
@@ -255,7 +259,7 @@ fn enclose(bundle: &Path) -> Result<Option<String>, String> {
     Ok(sandbox)
 }
 
-/// The value of [`VARIABLE`] in a process, which loses it.
+/// Removes [`VARIABLE`] from a process's environment and returns its value.
 fn take_variable(process: &mut Value) -> Option<String> {
     let environment = process.get_mut("env")?.as_array_mut()?;
     let value = |one: &Value| Some(one.as_str()?.strip_prefix(VARIABLE)?.strip_prefix('=')?.to_owned());

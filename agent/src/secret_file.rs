@@ -1,4 +1,4 @@
-//! Files that are whole whatever happens, and that nobody but this user reads.
+//! Writes files atomically, readable only by their owner.
 
 use std::fs::{OpenOptions, rename};
 use std::io::{self, Write as _};
@@ -7,7 +7,7 @@ use std::path::Path;
 
 const OWNER_ONLY: u32 = 0o600;
 
-/// Written beside and renamed.
+/// Writes and syncs a temporary file, then renames it to `path`.
 pub(crate) fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     let beside = path.with_added_extension("tmp");
     let mut options = OpenOptions::new();

@@ -1,8 +1,9 @@
-//! The session with a controller: whichever answers.
+//! Maintains the agent's session with any reachable controller.
 //!
-//! Hello, welcome, then manifests down and reports up until either side ends it; then the next controller that is known,
-//! with jittered backoff. Nothing of a session has to be remembered: the ledger has the generation, the outbox what was
-//! not acknowledged. While no controller answers, containers keep running.
+//! After a hello and a welcome, the agent receives manifests and sends reports until either side ends the session. It
+//! then tries the next known controller, with jittered backoff. A session has no state that must outlive it: the ledger
+//! stores the manifest generation, and the outbox holds unacknowledged reports. Containers keep running while no
+//! controller is reachable.
 
 use std::mem;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -52,63 +53,61 @@ mod usage;
 use directory::Directory;
 use resume::Retained;
 
-/// What a session is made of.
+/// The dependencies and settings of a [`Session`].
 pub struct Parts {
-    /// Addresses of controllers that the operator named, `host:port`.
+    /// The configured controller addresses, as `host:port`.
     pub controllers: Vec<String>,
-    /// Addresses of controllers that a controller told of, before this start.
+    /// The controller addresses that were learned from a controller before this agent started.
     pub controllers_told: Vec<String>,
-    /// How they are reached.
+    /// The gRPC channels to the controllers.
     pub channels: Arc<Channels>,
-    /// How requests are signed.
+    /// Signs requests to the controllers.
     pub signer: Signer,
-    /// What the instance is.
+    /// The container instance's cluster, resources and attributes.
     pub inventory: Inventory,
-    /// How long reports gather before they are sent.
+    /// How long reports are batched before they are sent.
     pub report_delay: Duration,
-    /// What is remembered.
+    /// The agent's durable state, including the manifest.
     pub ledger: Arc<Ledger>,
-    /// What is done.
+    /// The handle to the engine that runs the tasks.
     pub engine: Handle,
-    /// What is to be said.
+    /// The reports that are waiting to be sent or acknowledged.
     pub outbox: Arc<Outbox>,
-    /// Gets the controller that tasks may ask: the one that the session is with.
+    /// The controllers to which requests on behalf of tasks go. The session registers its current controller here.
     pub asked: Arc<Controllers>,
-    /// What gives tasks addresses of their own, where that is possible.
+    /// The task network, which gives tasks their own IP addresses. `None` if this host does not support it.
     pub network: Option<Arc<Network>>,
-    /// What replaces the task network and the resolver on a simulated instance.
+    /// The stand-in for the task network and the resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
-    /// What answers tasks that ask for names, where that is possible.
+    /// The DNS resolver for tasks. `None` if this host does not support it.
     pub names: Option<Arc<Names>>,
-    /// Where other hosts reach this one; none: where it is seen from, by the controllers.
+    /// The address at which other hosts reach this host. `None` means the local address of the route to the controller.
     pub address: Option<Ipv4Addr>,
-    /// Whose logs are read.
+    /// The container runtime, from which logs are read.
     pub runtime: Arc<dyn Runtime>,
-    /// What people do in containers. It outlives the session that it was asked on.
+    /// The exec, copy and port forwarding streams. They outlive the session that requested them.
     pub conduits: Conduits,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
-    /// The lease that fenced tasks need.
+    /// The host's lease from the controllers, which fenced tasks need in order to run.
     pub lease: Arc<Lease>,
-    /// What is brought to the host.
+    /// The host's image pulls and prefetches.
     pub images: Arc<Images>,
-    /// What containers used.
+    /// The resource usage samples of containers.
     pub usage: Arc<Usage>,
-    /// The present.
     pub clock: Clock,
-    /// Jitter and the choice of a controller.
+    /// The source of randomness for backoff jitter and for choosing the first controller.
     pub entropy: Entropy,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
-    /// Whether there is a session, for whoever operates the agent.
+    /// Shows operators whether the agent has an open session.
     pub presence: Arc<Presence>,
-    /// The results of the health checks.
+    /// The results of the host's health checks.
     pub health: Arc<Health>,
-    /// Where log streams are spawned.
+    /// The shutdown scope in which log streams are spawned.
     pub shutdown: Shutdown,
 }
 
-/// Keeps a session open.
+/// The agent's controller session, which reconnects whenever it ends.
 pub struct Session {
     parts: Parts,
     directory: Directory,
@@ -116,34 +115,30 @@ pub struct Session {
     retained: Retained,
 }
 
-/// Why a session ended or did not begin.
+/// The reason why a session ended or could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nothing may be done that cannot be remembered. Ends the agent.
+    /// The ledger cannot be written. This is fatal, because the agent must not act on anything it cannot store.
     #[error(transparent)]
     Ledger(#[from] ledger::Error),
-    /// The controller refused, or the connection broke.
+    /// The controller rejected the call, or the connection broke.
     #[error("{}", describe(.0))]
     Status(#[from] tonic::Status),
-    /// No answer to the hello.
     #[error("the session handshake timed out after {} s", limits::WELCOME_TIMEOUT.as_secs())]
     NoWelcome,
-    /// Something else instead of a welcome, or nothing.
+    /// The controller's first message was not a welcome.
     #[error("the controller did not complete the session handshake")]
     NotWelcome,
-    /// The stream came to its end.
     #[error("the controller ended the session")]
     Ended,
-    /// No heartbeat for too long.
     #[error("no heartbeat from the controller for {silent_ms} ms")]
     Silent {
-        /// For how long.
         silent_ms: u128,
     },
     /// An update of DNS names cannot be decoded, or is too large.
     #[error("the controller sent an invalid update of DNS names")]
     InvalidNames,
-    /// It does not take what it is sent.
+    /// The outbound channel to the controller is full.
     #[error("the controller is not reading messages")]
     Stuck,
 }
@@ -151,7 +146,7 @@ pub enum Error {
 // === impl Session ===
 
 impl Session {
-    /// A session that has not begun.
+    /// Creates a session without connecting yet.
     #[must_use]
     pub fn new(mut parts: Parts) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5), parts.entropy.clone());
@@ -161,7 +156,7 @@ impl Session {
         Self { parts, directory, backoff, retained: Retained::default() }
     }
 
-    /// Keeps a session open until the shutdown.
+    /// Keeps a session open until shutdown, reconnecting as needed.
     pub async fn run(mut self) -> Result<(), Error> {
         let token = self.parts.shutdown.token().clone();
         while !token.is_cancelled() {
@@ -172,7 +167,7 @@ impl Session {
                 Err(error) => self.lost(&controller, &error),
             }
             let delay = self.backoff.next_delay();
-            // Cancel-safe, both.
+            // Both branches are cancel-safe.
             tokio::select! {
                 () = token.cancelled() => {}
                 () = tokio::time::sleep(delay) => {}
@@ -200,7 +195,7 @@ impl Session {
         }
     }
 
-    /// One session, from hello to end. `Ok` is the shutdown.
+    /// Runs one session with a controller, from the hello to its end. Returns `Ok` only on shutdown.
     async fn hold(&mut self, controller: &str, token: &CancellationToken) -> Result<(), Error> {
         self.parts.metrics.session_attempted();
         self.parts.health.note_progress();
@@ -218,7 +213,7 @@ impl Session {
             let first = inbound.message().await?;
             Ok::<_, Error>((inbound, first))
         };
-        // Cancel-safe: what is dropped half-way is a session that did not begin.
+        // Cancel-safe: dropping the handshake only means that the session is never opened.
         let opened = tokio::select! {
             () = token.cancelled() => return Ok(()),
             opened = tokio::time::timeout(limits::WELCOME_TIMEOUT, opening) => opened,
@@ -256,7 +251,8 @@ impl Session {
             .max_encoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// The addresses of the controllers and of the host's DNS servers. Only this controller's name is resolved.
+    /// Returns the IPv4 addresses of the controllers and of the host's DNS servers. Only the name of `controller` is
+    /// resolved.
     async fn servers(&self, controller: &str) -> Vec<Ipv4Addr> {
         let resolved = tokio::time::timeout(limits::SERVER_LOOKUP, tokio::net::lookup_host(controller)).await;
         let resolved = resolved.into_iter().flatten().flatten();
@@ -303,7 +299,7 @@ impl Session {
     }
 }
 
-/// The address of this host on the way to a controller. Nothing is sent.
+/// Returns this host's source address on the route to a controller. No packet is sent.
 async fn own_address(controller: &str) -> Option<Ipv4Addr> {
     let controller = tokio::net::lookup_host(controller).await.ok()?.find(SocketAddr::is_ipv4)?;
     let socket = tokio::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;

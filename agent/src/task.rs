@@ -1,8 +1,8 @@
-//! One task: the sole owner of everything that is known of it.
+//! The state machine of one task, which owns everything that the agent knows about the task.
 //!
-//! It does nothing itself. It is told what was observed, asked what to do next ([`Task::next`]), and asked what to say
-//! of itself ([`Task::report`]). What it decides is [`next_step`]'s; here is only what must be remembered between two
-//! steps. Statuses only move forward, whatever arrives twice or late.
+//! It does no I/O. The engine passes it observations, and calls [`Task::next`] for the next actions and
+//! [`Task::report`] for its status. [`next_step`] makes the decisions, and this module holds only the state between two
+//! steps. Statuses only move forward, even if observations arrive twice or late.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -22,33 +22,34 @@ mod restore;
 pub use container::Container;
 pub use report::{timestamp, unix_ms};
 
-/// What a task wants done, and when it wants to be asked again.
+/// The actions that a task needs next, and when to call [`Task::next`] again.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Next {
-    /// Operations to begin, by position of the container.
+    /// The actions to start, each with the index of its container.
     pub begin: Vec<(usize, Action)>,
-    /// When something runs out, if nothing happens before.
+    /// The time in Unix milliseconds at which the task's next timeout expires, if any.
     pub wake_at_ms: Option<i64>,
 }
 
-/// Where the controller has a task.
+/// Whether a task is in the controller's manifest for this instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// On the manifest.
+    /// The task is in the manifest.
     Wanted,
-    /// It ran here before the manifest was known not to have it. It goes on until its stop is confirmed.
+    /// The task is on this host but not in the manifest. It keeps running until a controller confirms that it should
+    /// stop.
     Orphan,
 }
 
-/// How the task has come to its end, or will.
+/// The reason why a task is stopping or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stopping {
-    /// None: the controller knows why.
+    /// `None` if the controller requested the stop, and so already knows the reason.
     code: Option<ecs::TaskStopCode>,
     reason: String,
 }
 
-/// When what happened, in milliseconds since 1970.
+/// The times of a task's lifecycle events, in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Times {
     pull_started: Option<i64>,
@@ -59,49 +60,49 @@ pub(crate) struct Times {
     stopped: Option<i64>,
 }
 
-/// One task on this instance.
+/// A task on this container instance.
 #[derive(Debug)]
 pub struct Task {
     desired: Arc<DesiredTask>,
     desired_status: DesiredStatus,
     standing: Standing,
-    /// Its resources are set aside.
+    /// Whether the task's resources are reserved on this host.
     is_admitted: bool,
-    /// When it began to wait for them.
+    /// When the task started waiting for its resources, in Unix milliseconds.
     arrived_at_ms: i64,
     containers: Vec<Container>,
     stopping: Option<Stopping>,
     times: Times,
-    /// Its address, once it has one of its own.
+    /// The task's own IP address, once it is assigned.
     address: Option<Ipv4Addr>,
     is_finished: bool,
-    /// Its containers have ended, and it is not seen yet that it has no address any more.
+    /// Whether the task's containers have exited but its IP address has not been released yet.
     is_leaving: bool,
-    /// The version of the newest report that was made.
+    /// The version of the latest report.
     version: u64,
-    /// The newest version that a controller has.
+    /// The latest report version that a controller has acknowledged.
     acknowledged: u64,
-    /// Something changed since the newest report.
+    /// Whether the task has changed since its latest report.
     is_dirty: bool,
     waiting: Waiting,
 }
 
-/// How far a task is with the ports to which others are led.
+/// The state of the wait for a task to listen on its `awaited_ports`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Waiting {
-    /// Nobody looks yet.
+    /// The ports are not being polled yet.
     #[default]
     No,
-    /// It is looked whether somebody listens.
+    /// The ports are being polled for a listener.
     Yes,
-    /// Somebody does, or it took too long.
+    /// The task listens on its ports, or the wait timed out.
     Over,
 }
 
 // === impl Task ===
 
 impl Task {
-    /// A task that nothing has been done for.
+    /// Creates a task in its initial state.
     #[must_use]
     pub fn new(desired: Arc<DesiredTask>, now_ms: i64) -> Self {
         let status = if desired.stopped { DesiredStatus::Stopped } else { DesiredStatus::Running };
@@ -125,61 +126,61 @@ impl Task {
         }
     }
 
-    /// What the controller sent.
+    /// Returns the task as the controller specified it.
     #[must_use]
     pub fn desired(&self) -> &Arc<DesiredTask> {
         &self.desired
     }
 
-    /// Its containers, in the order of the task definition.
+    /// Returns the task's containers, in the order of the task definition.
     #[must_use]
     pub fn containers(&self) -> &[Container] {
         &self.containers
     }
 
-    /// Whether it is on the manifest.
+    /// Returns whether the task is in the manifest.
     #[must_use]
     pub fn standing(&self) -> Standing {
         self.standing
     }
 
-    /// Puts it on the manifest, or takes it off.
+    /// Records whether the task is in the manifest.
     pub fn set_standing(&mut self, standing: Standing) {
         self.standing = standing;
     }
 
-    /// Whether everything has ended.
+    /// Returns whether all of the task's containers have stopped for good.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.is_finished
     }
 
-    /// Whether it is on its way to its end.
+    /// Returns whether the task has started to stop.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.stopping.is_some()
     }
 
-    /// Whether its resources are set aside.
+    /// Returns whether the task's resources are reserved.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
         self.is_admitted
     }
 
-    /// When it began to wait for its resources.
+    /// Returns when the task started waiting for its resources, in Unix milliseconds.
     #[must_use]
     pub fn arrived_at_ms(&self) -> i64 {
         self.arrived_at_ms
     }
 
-    /// Whether a container has ended, or will not be launched.
+    /// Returns whether the container at index `at` has exited or will never be launched.
     #[must_use]
     pub fn has_ended(&self, at: usize) -> bool {
         self.containers.get(at).is_none_or(|container| container.seen.stage == Stage::Stopped)
     }
 
-    /// What it takes of the instance now: everything at first, less as containers end, and every host port that was
-    /// chosen for it.
+    /// Returns the resources that the task currently holds: the requirements of the containers that have not stopped,
+    /// and the host ports that were chosen for them.
     #[must_use]
     pub fn held(&self) -> Requirements {
         if !self.is_admitted {
@@ -199,22 +200,22 @@ impl Task {
         held
     }
 
-    /// Sets its resources aside.
+    /// Marks the task's resources as reserved, which lets it start.
     pub fn admit(&mut self) {
         self.is_admitted = true;
     }
 
-    /// Wants it stopped. There is no way back.
+    /// Sets the task's desired status to stopped. This cannot be undone.
     pub fn stop(&mut self) {
         self.desired_status = DesiredStatus::Stopped;
     }
 
-    /// Fails it before anything was launched.
+    /// Stops the task with `TaskFailedToStart`, before any container is launched.
     pub fn refuse(&mut self, reason: impl Into<String>, now_ms: i64) {
         self.begin_stopping(Some(ecs::TaskStopCode::TaskFailedToStart), reason.into(), now_ms);
     }
 
-    /// Decides what to do next. Everything in `begin` is considered begun.
+    /// Decides what to do next. The actions in the returned `begin` are recorded as started.
     pub fn next(&mut self, now_ms: i64) -> Next {
         if let Some(fault) = &self.desired.definition.fault {
             let fault = format!("{fault}, taskArn: {}", self.desired.arn);
@@ -229,7 +230,7 @@ impl Task {
                 }
                 Step::Stop(cause) => self.record_cause(cause, now_ms),
                 Step::Finish => self.finish(now_ms),
-                // Before it is admitted it may only be given up.
+                // Until the task is admitted, only the actions that stop it may run.
                 Step::Act(_) if !self.is_admitted && self.stopping.is_none() => break,
                 Step::Act(acts) => {
                     for (at, action) in acts {
@@ -244,30 +245,30 @@ impl Task {
         next
     }
 
-    /// The image of a container is here.
+    /// Records that a container's image is on the host.
     pub fn pulled(&mut self, at: usize, image: runtime::Image, now_ms: i64) {
         self.times.pull_stopped = Some(now_ms);
         self.update(at, |container| container.pulled(image));
     }
 
-    /// A container exists.
+    /// Records that a container was created.
     pub fn created(&mut self, at: usize, runtime_id: String) {
         self.update(at, |container| container.created(runtime_id));
     }
 
-    /// Its address, once it has one of its own.
+    /// Returns the task's own IP address, once it is assigned.
     #[must_use]
     pub fn address(&self) -> Option<Ipv4Addr> {
         self.address
     }
 
-    /// It has an address of its own.
+    /// Records the IP address that was assigned to the task.
     pub fn addressed(&mut self, address: Ipv4Addr) {
         self.is_dirty |= self.address != Some(address);
         self.address = Some(address);
     }
 
-    /// It has no address, or none any more. Once its containers have ended this is its end.
+    /// Records that the task has no IP address. If its containers have exited, the task becomes STOPPED.
     pub fn left_network(&mut self, now_ms: i64) {
         if std::mem::take(&mut self.is_leaving) {
             self.times.stopped = Some(now_ms);
@@ -275,7 +276,7 @@ impl Task {
         }
     }
 
-    /// The container that holds what the others share ended: they are cut off from it for good.
+    /// Stops the task because its pause container exited. The other containers cannot rejoin the shared namespaces.
     pub fn lose_namespaces(&mut self, now_ms: i64) {
         let reason = if self.desired.definition.network_mode() == ecs::NetworkMode::Awsvpc {
             "The network interface of the task was lost: its pause container exited"
@@ -285,14 +286,14 @@ impl Task {
         self.begin_stopping(Some(ecs::TaskStopCode::EssentialContainerExited), reason.to_owned(), now_ms);
     }
 
-    /// A container runs, or ran already.
+    /// Records that a container has started. It may already have exited.
     pub fn started(&mut self, at: usize, bindings: Vec<ecs::NetworkBinding>, now_ms: i64) {
         self.update(at, |container| container.started(bindings, now_ms));
         self.is_dirty = true;
         self.note_running(now_ms);
     }
 
-    /// Whether it is to be looked from now on whether somebody listens at its ports: true once.
+    /// Returns true, only once, when the caller should start polling the task's ports for a listener.
     pub fn begins_to_wait(&mut self) -> bool {
         let is_due = self.waiting == Waiting::No && !self.desired.awaited_ports.is_empty();
         let begins = is_due && self.times.started.is_none() && self.stopping.is_none() && self.is_up();
@@ -302,31 +303,31 @@ impl Task {
         begins
     }
 
-    /// Somebody listens at its ports.
+    /// Records that the task listens on its awaited ports.
     pub fn listens(&mut self, now_ms: i64) {
         self.waiting = Waiting::Over;
         self.is_dirty = true;
         self.note_running(now_ms);
     }
 
-    /// A container was removed before it started: somebody else has ports that were chosen for it.
+    /// Records that a container was removed before it started, because its chosen host ports were already in use.
     pub fn lost_ports(&mut self, at: usize) {
         self.update(at, container::Container::lost_ports);
     }
 
-    /// A container cannot be launched, for this reason.
+    /// Records that an action to launch a container failed, and why.
     pub fn failed(&mut self, at: usize, action: Action, reason: &str) {
         self.update(at, |container| container.failed(action, reason));
         self.is_dirty = true;
     }
 
-    /// A container ended.
+    /// Records that a container exited.
     pub fn exited(&mut self, at: usize, exit: &container::Exit) {
         self.is_dirty |= !self.has_ended(at);
         self.update(at, |container| container.exited(exit));
     }
 
-    /// The health check of a container said something.
+    /// Records the result of a container's health check.
     pub fn checked(&mut self, at: usize, health: step::Health) {
         if self.containers.get(at).is_some_and(|container| container.seen.health != health) {
             self.update(at, |container| container.seen.health = health);
@@ -334,12 +335,13 @@ impl Task {
         }
     }
 
-    /// A controller has the report of this version.
+    /// Records that a controller has acknowledged the report with this version.
     pub fn acknowledge(&mut self, version: u64) {
         self.acknowledged = self.acknowledged.max(version);
     }
 
-    /// Whether nobody needs to hear of it again.
+    /// Returns whether the task can be forgotten: it has stopped, its last report is acknowledged, and it has left the
+    /// manifest.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.is_finished
@@ -413,7 +415,8 @@ impl Task {
         }
     }
 
-    /// ECS: a task runs when all its essential containers do. One that others find by name is found once it runs, so somebody has to listen first.
+    /// Marks the task as running once all its essential containers have started, as ECS does. A task with awaited ports
+    /// must also listen on them, because its DNS name resolves to it as soon as it is running.
     fn note_running(&mut self, now_ms: i64) {
         let is_awaited = !self.desired.awaited_ports.is_empty() && self.waiting != Waiting::Over;
         if self.is_up() && !is_awaited {

@@ -1,7 +1,8 @@
-//! Files that the agent makes for containers: secrets, and what a log router needs.
+//! Files that the agent creates for containers: secrets and log router files.
 //!
-//! They are in memory, never on a disk, in a folder of their task that only root can enter; a container sees them through
-//! bind mounts. What is written twice is there once, and a folder goes when its task has ended ([`TaskFiles::remove`]).
+//! They are stored in memory, never on disk, in a per-task directory that only root can enter. Containers see them
+//! through bind mounts. Writing a file again overwrites it, and the directory is removed when its task has stopped
+//! ([`TaskFiles::remove`]).
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -11,18 +12,18 @@ use std::path::{Path, PathBuf};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use berth_proto::ecs::v1 as ecs;
 
-/// Whoever runs in the container may read what was put there for it.
+/// The default file mode, which lets any user in the container read a mounted file.
 const FILE_MODE: u32 = 0o444;
-/// Only root, and whom root lets in.
+/// The mode of a task's directory. Only root can enter it, so containers see only what is mounted from it.
 const FOLDER_MODE: u32 = 0o700;
-/// Whoever a container runs as may make files in a folder that is its own.
+/// The mode of a directory that is mounted into a container, which lets any container user create files in it.
 const OPEN_FOLDER_MODE: u32 = 0o777;
-/// Where memory is expected, and the folder in it.
+/// The mount points that are usually tmpfs, each with the subdirectory to use.
 const PLACES: [(&str, &str); 2] = [("/run", "berth"), ("/dev/shm", "berth")];
-/// What Linux calls a file system in memory (`TMPFS_MAGIC`).
+/// Linux's file system type number for tmpfs (`TMPFS_MAGIC`).
 const MEMORY: u64 = 0x0102_1994;
 
-/// The files of the tasks of one instance.
+/// The in-memory files of one container instance's tasks.
 #[derive(Debug)]
 pub struct TaskFiles {
     folder: PathBuf,
@@ -31,7 +32,7 @@ pub struct TaskFiles {
 // === impl TaskFiles ===
 
 impl TaskFiles {
-    /// Those of an instance; none on a host that has no memory to write files to.
+    /// Opens the directory for an instance's task files. Returns `None` if the host has no writable tmpfs.
     #[must_use]
     pub fn open(instance_id: &str) -> Option<Self> {
         let places = PLACES.iter().filter(|(place, _)| is_memory(Path::new(place)));
@@ -40,16 +41,16 @@ impl TaskFiles {
         Some(Self { folder })
     }
 
-    /// Where a file or a folder of a task is, once it was made.
+    /// Returns the path of a task's file or directory, without creating it.
     #[must_use]
     pub fn path(&self, task_id: &str, name: &str) -> PathBuf {
         self.folder.join(task_id).join(name)
     }
 
-    /// Makes a file of a task.
+    /// Writes a file of a task and returns its path.
     ///
     /// # Errors
-    /// When it cannot be written: the memory may be full.
+    /// If the file cannot be written, for example because the tmpfs is full.
     pub fn write(&self, task_id: &str, name: &str, content: &[u8]) -> io::Result<PathBuf> {
         make_folder(&self.folder.join(task_id))?;
         let path = self.path(task_id, name);
@@ -90,10 +91,10 @@ impl TaskFiles {
         Ok(path)
     }
 
-    /// Makes a folder that a container of the task may write to.
+    /// Creates a directory that a container of the task may write to.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If the directory cannot be created.
     pub fn make(&self, task_id: &str, name: &str) -> io::Result<PathBuf> {
         let path = self.path(task_id, name);
         make_folder(&path)?;
@@ -101,16 +102,16 @@ impl TaskFiles {
         Ok(path)
     }
 
-    /// The ids of the tasks that have files.
+    /// Returns the ids of the tasks that have files.
     ///
     /// # Errors
-    /// When they cannot be listed.
+    /// If the directory cannot be read.
     pub fn tasks(&self) -> io::Result<Vec<String>> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
         fs::read_dir(&self.folder)?.map(name).collect()
     }
 
-    /// Forgets the files of a task. When they cannot be removed now it can be tried again.
+    /// Removes the files of a task. A failure is only logged, and the call can be retried.
     pub fn remove(&self, task_id: &str) {
         let folder = self.folder.join(task_id);
         if let Err(error) = fs::remove_dir_all(&folder) {

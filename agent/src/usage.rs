@@ -1,7 +1,8 @@
-//! What containers use: looked at every few seconds, kept for an hour, told to who asks.
+//! Samples the resource usage of containers every few seconds, retains it for an hour, and serves it on request.
 //!
-//! One owner looks; it asks the runtime about a few containers at a time and leaves out those that do not answer. A sample
-//! is the difference of two looks, so it says what was used in between whatever the rate.
+//! A single [`Watcher`] queries the container runtime for a few containers at a time, and skips those whose query
+//! fails. A sample is the difference between two readings, so it covers all usage in between, whatever the sampling
+//! rate.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,17 +28,17 @@ pub(crate) mod look;
 
 use look::Look;
 
-/// What the containers of an instance used. Cheap to share.
+/// The recent resource usage of an instance's containers. It is cheap to share.
 #[derive(Debug, Default)]
 pub struct Usage {
     kept: Mutex<BTreeMap<Key, Kept>>,
     host: Mutex<Option<wire::HostSample>>,
-    /// What tasks with ephemeral storage have written.
+    /// The bytes that each task with ephemeral storage has written, by task id.
     written: Mutex<BTreeMap<String, u64>>,
     looked: Notify,
 }
 
-/// Task and container.
+/// A task id and a container name.
 type Key = (String, String);
 
 #[derive(Debug)]
@@ -47,7 +48,7 @@ struct Kept {
     samples: VecDeque<Sample>,
 }
 
-/// What was used between two looks. Small, for there are 720 of a container.
+/// A container's usage between two readings. The fields are small because 720 samples are retained per container.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at_ms: i64,
@@ -60,7 +61,7 @@ struct Sample {
     block_written: u32,
 }
 
-/// Looks, and writes down what it sees.
+/// The background task that samples resource usage and records it in [`Usage`].
 pub struct Watcher {
     usage: Arc<Usage>,
     engine: Handle,
@@ -72,7 +73,6 @@ pub struct Watcher {
 // === impl Watcher ===
 
 impl Watcher {
-    /// One that has not begun.
     #[must_use]
     pub fn new(
         usage: Arc<Usage>,
@@ -84,9 +84,9 @@ impl Watcher {
         Self { usage, engine, runtime, pauses, clock }
     }
 
-    /// Looks again and again, until the shutdown.
+    /// Samples resource usage periodically until shutdown.
     pub async fn run(self, token: CancellationToken) -> Result<(), std::convert::Infallible> {
-        // Cancel-safe: what a look at the disk would have found, the next one finds.
+        // Cancel-safe: an interrupted disk measurement loses nothing, because each one starts from scratch.
         tokio::select! {
             () = self.watch(&token) => {}
             () = self.measure() => {}
@@ -99,24 +99,26 @@ impl Watcher {
         let mut ticks = tokio::time::interval(USAGE_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            // Cancel-safe, both.
+            // Both branches are cancel-safe.
             tokio::select! {
                 biased;
                 () = token.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            // Cancel-safe: nobody asks for the rest of a round any more. An engine that is busy takes seconds for one.
+            // Abandon the sampling round at shutdown, because it takes seconds if Docker is busy. Its remaining samples
+            // are not needed.
             if token.run_until_cancelled(self.round()).await.is_none() {
                 return;
             }
-            // Cancel-safe, as above.
+            // Cancel-safe: the host sample is not needed after shutdown.
             let Some(sample) = token.run_until_cancelled(host.look(&*self.runtime)).await else { return };
             *self.usage.host.lock() = sample;
             self.usage.looked.notify_one();
         }
     }
 
-    /// Looks what tasks with ephemeral storage have written, one after the other: it is every file that is looked at.
+    /// Periodically measures the disk usage of tasks with ephemeral storage. It measures one task at a time, because
+    /// Docker has to inspect every file.
     async fn measure(&self) {
         loop {
             let round = Instant::now();
@@ -157,7 +159,8 @@ impl Watcher {
             let mut stats = self.runtime.stats(counted).await.ok().flatten()?;
             let is_shared = interfaces::add(&mut stats, self.pauses.in_network_of(&key.0));
             let look = Look::new(runtime_id, &stats, self.clock.unix_ms());
-            // Who of them it was, nobody knows: each has its part, and together they have what the task had.
+            // Shared usage cannot be attributed to one container, so split it equally. The parts add up to the task's
+            // total.
             let look = if is_shared { look.with_part_of_network(sharers) } else { look };
             Some((key, if sandbox.is_some() { look.with_part(sharers) } else { look }))
         });
@@ -174,7 +177,7 @@ impl Watcher {
 // === impl Usage ===
 
 impl Usage {
-    /// What the containers of a task used since then, whether or not they still run.
+    /// Returns the samples of a task's containers after `since_ms`, including containers that have exited.
     pub fn of_task(&self, task_id: &str, since_ms: i64) -> Vec<wire::ContainerUsage> {
         let kept = self.kept.lock();
         let from = (task_id.to_owned(), String::new());
@@ -187,12 +190,13 @@ impl Usage {
             .collect()
     }
 
-    /// Returns when there was a look.
+    /// Waits until a sampling round has finished.
     pub(crate) async fn looked(&self) {
         self.looked.notified().await;
     }
 
-    /// What each task used between the last two looks at it, unless that is long ago, and how full the host is.
+    /// Returns the host's utilisation and each task's latest sample. Samples older than two sampling periods are
+    /// omitted.
     pub(crate) fn latest(&self, now_ms: i64) -> wire::TaskSamples {
         let mut tasks = self.of_tasks(now_ms);
         let written = self.written.lock();
@@ -205,7 +209,7 @@ impl Usage {
     fn of_tasks(&self, now_ms: i64) -> Vec<wire::TaskSample> {
         let oldest = now_ms - i64::try_from(2 * USAGE_PERIOD.as_millis()).unwrap_or(i64::MAX);
         let mut tasks: Vec<wire::TaskSample> = Vec::new();
-        // Containers of a task are next to each other.
+        // The map is sorted by task id, so the containers of a task are adjacent.
         for ((task, name), kept) in &*self.kept.lock() {
             let Some(sample) = kept.samples.back().filter(|sample| sample.at_ms > oldest) else { continue };
             if tasks.last().is_none_or(|last| last.task_id != *task) {
@@ -261,7 +265,7 @@ impl Usage {
     }
 }
 
-/// What was used between two looks at the same run of a container; none when it was started again in between.
+/// Returns the usage between two readings of a container, or `None` if it was restarted in between.
 fn sample(before: &Look, now: &Look) -> Option<Sample> {
     let is_same_run = before.runtime_id == now.runtime_id && now.cpu_ns >= before.cpu_ns;
     let period_ms = u32::try_from(now.at_ms - before.at_ms).ok().filter(|period| *period > 0);

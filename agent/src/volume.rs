@@ -12,9 +12,9 @@ mod tree;
 /// The attribute that ECS requires for `configuredAtLaunch` volumes.
 pub const LAUNCH_CAPABILITY: &str = "ecs.capability.storage.ebs-task-volume-attach";
 
-/// The containers of the tasks that have one of these volumes, with their current status.
+/// Returns the containers of the tasks that use one of these volumes, with their current status.
 ///
-/// Docker's list can show a container as running after its exit event, so those are inspected.
+/// Docker's list can show a container as running after its exit event, so running containers are inspected.
 pub(crate) async fn containers(
     runtime: &dyn Runtime,
     volumes: &[PersistentVolume],

@@ -1,7 +1,7 @@
-//! The engine over a real Docker: the one at `BERTH_TEST_DOCKER_HOST`, or on its usual socket. Without one every test
-//! says that it was skipped.
+//! Tests of the agent's engine against a real Docker daemon, at `BERTH_TEST_DOCKER_HOST` or on the default socket.
+//! Without Docker, each test prints that it was skipped.
 //!
-//! The only image is made here, from the host's static busybox; no registry is asked for anything that has to be there.
+//! The only image is built locally from the host's static busybox, so the tests need no registry.
 
 #[path = "docker/fields.rs"]
 mod fields;

@@ -1,4 +1,4 @@
-//! A whole agent against controllers that say what a test wants them to say, over connections within the process.
+//! Tests a whole agent against scripted controllers, over in-process connections.
 
 #[path = "session/controller.rs"]
 mod controller;
@@ -200,7 +200,7 @@ async fn controllers_that_nobody_configured_are_found_also_after_a_restart() {
     let (mut peer, _) = first.welcome().await;
     let addresses = ["a:1", "b:1"].map(str::to_owned).to_vec();
     peer.send(Down::Controllers(wire::Controllers { addresses })).await;
-    // What comes after it is answered, so it has arrived.
+    // Messages are processed in order, so the reply to this manifest proves that the addresses have arrived.
     peer.send(manifest(1, Vec::new())).await;
     assert_eq!(reply(&mut peer).await, (1, Verdict::Accepted));
     drop(peer);
@@ -306,7 +306,7 @@ async fn a_conduit_is_opened_once_whichever_controllers_ask() {
             target: Some(wire::ConduitTarget { target: Some(target) }),
         })
     };
-    // The agent takes either of them first.
+    // The agent may connect to either controller first.
     let (mut peer, (one, one_name), other) = tokio::select! {
         (peer, _) = first.welcome() => (peer, (&first, "a:1"), &second),
         (peer, _) = second.welcome() => (peer, (&second, "b:1"), &first),
@@ -348,7 +348,7 @@ async fn the_log_of_a_task_that_is_over_can_still_be_read() {
             break;
         }
     }
-    // No longer wanted and its end acknowledged: the engine forgets it.
+    // The task's stop is acknowledged, so removing it from the manifest makes the engine forget it.
     peer.send(manifest(3, Vec::new())).await;
     until(&mut peer, |message| match message {
         Up::ManifestReply(reply) if reply.generation == 3 => Some(()),

@@ -1,5 +1,5 @@
-//! Metadata and stats of version 2, whose paths name nobody: a container is known by the address that its task has to
-//! itself. Tasks without one have the later versions only, as in ECS.
+//! Version 2 of the task metadata and stats API. Its paths do not identify the caller, so the task is found by the
+//! request's source IP address. As in ECS, tasks without a dedicated IP address can only use the later versions.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::engine::Known;
 
 type Peer = Extension<TcpConnectInfo>;
 
-/// What is served.
+/// Returns the version 2 metadata and stats routes.
 pub(super) fn routes() -> Router<Arc<Server>> {
     Router::new()
         .route("/v2/metadata", get(task))
@@ -63,7 +63,7 @@ async fn container_stats(State(server): Shared, peer: Peer, Path(id): Path<Strin
     json::answer(StatusCode::OK, stats.unwrap_or_else(|| json!({})))
 }
 
-/// Where somebody asks from; empty when that is not known.
+/// Returns the client's IP address, or an empty string if it is unknown.
 pub(super) fn address(peer: Option<&TcpConnectInfo>) -> String {
     let address = peer.and_then(TcpConnectInfo::remote_addr);
     address.map(|address| address.ip().to_canonical().to_string()).unwrap_or_default()
@@ -72,7 +72,8 @@ pub(super) fn address(peer: Option<&TcpConnectInfo>) -> String {
 // === impl Server ===
 
 impl Server {
-    /// The task that has the address from which somebody asks. No other can use it: its host drops what it sends.
+    /// Returns the task that owns the client's IP address. Another task cannot spoof that address, because its host
+    /// drops such packets.
     async fn task_of(&self, peer: &Peer) -> Option<Known> {
         let address = address(Some(peer));
         let reports = self.parts.engine.snapshot().await;
@@ -83,7 +84,7 @@ impl Server {
         self.parts.engine.task(task_id).await
     }
 
-    /// One of its containers, by the runtime's id.
+    /// Returns the calling task, and the index of its container with this runtime id.
     async fn container_of(&self, peer: &Peer, runtime_id: &str) -> Option<(Known, usize)> {
         let task = self.task_of(peer).await?;
         let is_it = |container: &crate::task::Container| container.runtime_id.as_deref() == Some(runtime_id);

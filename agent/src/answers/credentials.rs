@@ -1,4 +1,5 @@
-//! Credentials of a task's role: asked of a controller, and kept for as long as they are good for a while yet.
+//! Serves the credentials of a task's IAM role. They are fetched from a controller and cached until they are close to
+//! expiry.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,14 +17,15 @@ use crate::endpoint::credentials::{load, save, show};
 use crate::limits::TASKS_PER_INSTANCE;
 use crate::task::unix_ms;
 
-/// Clients ask again a quarter of an hour before the end, and want something then that lasts.
+/// Cached credentials with less validity left than this are renewed. Clients refresh 15 minutes before expiry, and must
+/// then get credentials that last longer.
 const FRESH_MS: i64 = 60 * 60 * 1_000;
 
-/// Credentials by task.
+/// The cache of role credentials, by task id.
 #[derive(Default)]
 pub(super) struct Credentials(Mutex<HashMap<String, Arc<wire::GetTaskCredentialsResponse>>>);
 
-/// `{code, message}`, as clients read it.
+/// Builds an error response with the `{code, message}` body that AWS clients expect.
 pub(super) fn refusal(status: StatusCode, code: &str, message: &str) -> Response {
     json::answer(status, json!({ "code": code, "message": message, "HTTPErrorCode": status.as_u16() }))
 }
@@ -31,7 +33,7 @@ pub(super) fn refusal(status: StatusCode, code: &str, message: &str) -> Response
 // === impl Credentials ===
 
 impl Credentials {
-    /// Those that are kept and end only after this.
+    /// Returns the task's cached credentials if they expire later than `after_ms`.
     fn kept(&self, task_id: &str, after_ms: i64) -> Option<Arc<wire::GetTaskCredentialsResponse>> {
         self.0.lock().get(task_id).filter(|kept| ends_ms(kept) > after_ms).cloned()
     }
@@ -62,7 +64,8 @@ impl Server {
         let Some(task_id) = self.endpoint.credentials(id) else { return unknown() };
         let is_over = match self.parts.engine.task(task_id).await {
             Some(task) => task.is_finished,
-            // During a shutdown the engine ends before this server does.
+            // The task is unknown. Treat it as finished only if the engine still runs: during a shutdown, the engine
+            // stops before this server.
             None => self.parts.engine.active().await.is_some(),
         };
         if is_over {
@@ -80,7 +83,7 @@ impl Server {
         match self.ask_for_credentials(task_id).await {
             Ok(made) => {
                 if let Some(files) = files {
-                    // One writer at a time.
+                    // The lock prevents concurrent writes to the credentials file.
                     let _writing = self.credentials.0.lock();
                     save(files, task_id, &made);
                 }

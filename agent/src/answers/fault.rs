@@ -1,4 +1,5 @@
-//! Faults that a task injects into its own network: who may, and how it is answered. Texts are those of the ECS agent.
+//! Authorises and serves a task's requests to inject faults into its own network. The response messages match those of
+//! the ECS agent.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -11,7 +12,7 @@ use super::json;
 use super::server::{Caller, Shared, unknown};
 use crate::fault::{self, Refusal};
 
-/// Answers a request for a fault.
+/// Serves a request to start, stop or check a network fault.
 pub(super) async fn inject(
     State(server): Shared,
     Path((id, kind, step)): Path<(String, String, String)>,
@@ -50,7 +51,7 @@ pub(super) async fn inject(
     }
 }
 
-/// Whether the task may.
+/// Returns an error unless the calling task enables fault injection and uses the `host` or `awsvpc` network mode.
 fn check(caller: &Caller) -> Result<(), String> {
     let task = &caller.task.desired;
     if !task.definition.message.enable_fault_injection() {

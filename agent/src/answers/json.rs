@@ -1,16 +1,16 @@
-//! Answers in JSON, without the members that are not known.
+//! Builds the JSON responses of the task endpoint, omitting fields whose value is unknown.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::Value;
 
-/// An answer. Members that are null are left out, as the ECS agent leaves them out.
+/// Builds a JSON response. Null fields are omitted, as the ECS agent omits them.
 pub(super) fn answer(status: StatusCode, mut value: Value) -> Response {
     prune(&mut value);
     (status, [(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 
-/// A moment as the endpoint writes it; null for none.
+/// Formats a Unix time as an RFC 3339 JSON string, or as null for `None`.
 pub(super) fn time(unix_ms: Option<i64>) -> Value {
     unix_ms.map_or(Value::Null, |at| crate::task::timestamp(at).to_string().into())
 }

@@ -1,4 +1,5 @@
-//! Metadata, version 4; version 3 is the same document, of which its clients read a part.
+//! Renders version 4 of the task metadata. Version 3 is served with the same document, of which its clients read a
+//! subset.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -23,13 +24,13 @@ use crate::runtime::Details;
 use crate::task::container::pairs;
 use crate::task::{Container, unix_ms};
 
-/// CPU units of a vCPU.
+/// The number of CPU units in one vCPU.
 const UNITS_PER_VCPU: f64 = 1_024.0;
 
 // === impl Server ===
 
 impl Server {
-    /// A task.
+    /// Returns the metadata document of a task.
     pub(super) async fn task(&self, task: &Known) -> Value {
         let containers = (0..task.containers.len()).map(|at| self.container(task, at));
         let mut containers = join_all(containers).await;
@@ -62,7 +63,7 @@ impl Server {
         })
     }
 
-    /// A task with its tags and those of its instance.
+    /// Returns the metadata document of a task, with the tags of the task and of its container instance.
     pub(super) async fn task_with_tags(&self, task: &Known) -> Value {
         let mut document = self.task(task).await;
         match self.tags(task).await {
@@ -93,7 +94,7 @@ impl Server {
         answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }
 
-    /// The container that holds what the others of a task share.
+    /// Returns the metadata of the task's pause container, which holds the namespaces that its other containers share.
     async fn pause(&self, task: &Known) -> Option<Value> {
         let id = self.parts.pauses.runtime_id(&task.desired.id)?;
         let has_address = !task.report.address.is_empty();
@@ -115,7 +116,8 @@ impl Server {
         }))
     }
 
-    /// The network of a task that has an address of its own, as each of its containers sees it.
+    /// Returns the `Networks` metadata that all containers of an `awsvpc` task share, or `None` if the task has no IP
+    /// address.
     fn interface(&self, task: &Known) -> Option<Value> {
         let address: Ipv4Addr = task.report.address.parse().ok()?;
         let subnet =
@@ -133,11 +135,11 @@ impl Server {
         }]))
     }
 
-    /// One container of a task.
+    /// Returns the metadata document of the task's container at index `at`.
     pub(super) async fn container(&self, task: &Known, at: usize) -> Value {
         let container = &task.containers[at];
         let details = match &container.runtime_id {
-            // A runtime that does not answer leaves out what only it knows.
+            // If the container runtime fails to respond, omit the fields that only it can provide.
             Some(id) => self.parts.runtime.describe(id).await.ok().flatten(),
             None => None,
         };
@@ -190,8 +192,8 @@ fn render(task: &Known, at: usize, container: &Container, details: Details) -> V
     })
 }
 
-/// As ECS tells them: with the stream itself in the place of its prefix. Tracers and collectors name it in what they send,
-/// and some of them fail without it.
+/// Returns a container's log options as ECS reports them, with `awslogs-stream` in place of `awslogs-stream-prefix`.
+/// Tracers and collectors include the stream name in their telemetry, and some fail without it.
 fn log_options(
     log: &ecs::LogConfiguration,
     (task_id, container): (&str, &str),
@@ -207,7 +209,7 @@ fn log_options(
 }
 
 fn ports(bindings: &[ecs::NetworkBinding]) -> Value {
-    // Here, unlike in its API, ECS lists the ports of a range one by one.
+    // In task metadata, unlike in its API, ECS lists each port of a range separately.
     let ports = |binding: &ecs::NetworkBinding| {
         let (protocol, host_ip) = (binding.protocol().aws_name(), binding.bind_ip.clone());
         pairs(binding).map(move |(inside, host)| {

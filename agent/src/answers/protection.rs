@@ -1,4 +1,4 @@
-//! Protection of a task from scale-in, asked for by one of its containers.
+//! Serves a container's requests to read or set the scale-in protection of its task.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -11,7 +11,7 @@ use super::server::{Caller, Server};
 use crate::controllers::request;
 use crate::task::unix_ms;
 
-/// What a container sends.
+/// The body of a request to update task protection.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct Wanted {
@@ -19,7 +19,7 @@ struct Wanted {
     expires_in_minutes: Option<i32>,
 }
 
-/// Reads what a container sent. Go's decoder, which the ECS agent uses, does not mind in which case members are written.
+/// Parses the request body. Field names are case-insensitive, as in Go's JSON decoder, which the ECS agent uses.
 fn read(body: &[u8]) -> serde_json::Result<Wanted> {
     let mut members: serde_json::Map<String, Value> = serde_json::from_slice(body)?;
     for known in ["ProtectionEnabled", "ExpiresInMinutes"] {

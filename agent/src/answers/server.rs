@@ -1,4 +1,4 @@
-//! The server: which path asks for what.
+//! The HTTP server of the task endpoint: its routes, throttling and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,34 +27,33 @@ use crate::pause::Pauses;
 use crate::runtime::{Listed, Runtime, Status};
 use crate::task_files::TaskFiles;
 
-/// How long the runtime may take to say what it has, when the agent ends.
+/// The time that each shutdown step may take: draining open requests, and listing the containers in the runtime.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the endpoint is served from.
+/// The dependencies of the task endpoint's server.
 pub(crate) struct Parts {
-    /// Knows the tasks.
+    /// Provides the state of tasks.
     pub(crate) engine: engine::Handle,
-    /// Knows the containers.
+    /// Provides the details and stats of containers.
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// Know the rest.
+    /// Provide credentials, tags and task protection.
     pub(crate) controllers: Arc<Controllers>,
-    /// The instance's id.
+    /// The container instance id.
     pub(crate) instance_id: String,
-    /// The instance's zone; empty when it is in none.
+    /// The instance's availability zone, or empty if it has none.
     pub(crate) zone: String,
-    /// Knows the containers that hold what others share.
+    /// The pause containers, which hold the namespaces that a task's containers share.
     pub(crate) pauses: Arc<Pauses>,
-    /// Knows the addresses.
+    /// The `awsvpc` task network, which provides the host's CIDR block.
     pub(crate) network: Option<Arc<Network>>,
-    /// Has their networks misbehave.
+    /// Injects faults into the networks of tasks.
     pub(crate) faults: Arc<Faults>,
-    /// Where credentials are saved, if the host has a place for them.
+    /// The per-task files in which credentials are saved. `None` if the host cannot store them.
     pub(crate) files: Option<Arc<TaskFiles>>,
-    /// The present.
     pub(crate) clock: Clock,
 }
 
-/// Serves the endpoint.
+/// The HTTP server of the task endpoint.
 pub(crate) struct Server {
     pub(super) endpoint: Arc<Endpoint>,
     pub(super) parts: Parts,
@@ -65,7 +64,7 @@ pub(crate) struct Server {
 
 pub(super) type Shared = State<Arc<Server>>;
 
-/// A container that asks, and its task.
+/// The container that sent a request, as its task and its index in that task.
 pub(super) struct Caller {
     pub(super) at: usize,
     pub(super) task: Known,
@@ -74,7 +73,7 @@ pub(super) struct Caller {
 // === impl Server ===
 
 impl Server {
-    /// Serves until the shutdown, and gives the address back then.
+    /// Serves requests until shutdown. Then releases the endpoint's address, unless containers are still running.
     pub(crate) async fn run(opened: Opened, parts: Parts, shutdown: Shutdown) -> Result<(), net::Error> {
         let Opened { endpoint, listen, place } = opened;
         let runtime = parts.runtime.clone();
@@ -93,14 +92,14 @@ impl Server {
             serving.trigger();
             std::future::pending().await
         };
-        // Cancel-safe: looking never ends, and what it looks after is taken away below.
+        // Cancel-safe: `keep` never completes, and the network configuration that it maintains is cleaned up below.
         let served = tokio::select! {
             served = net::serve_as(Protocol::Http1, routes, listen, None, &serving) => served,
             () = keep => Ok(()),
         };
-        // Requests that take longer are cut off.
+        // Requests that outlast the timeout are aborted.
         let _ = serving.drain(PATIENCE).await;
-        // Those that go on need it still: to ask for names.
+        // Containers that keep running still need the endpoint's address for DNS queries.
         if !has_containers(&*runtime).await {
             place.remove().await;
         }
@@ -114,11 +113,11 @@ impl Server {
     }
 }
 
-/// Whether containers of this instance run.
+/// Returns whether any container of this instance is running.
 async fn has_containers(runtime: &dyn Runtime) -> bool {
     let listed = tokio::time::timeout(PATIENCE, runtime.list()).await;
     let runs = |one: &Listed| one.status == Status::Running;
-    // Containers keep running while their runtime hangs.
+    // Containers keep running while their runtime hangs, so a timeout counts as running.
     listed.is_err() || matches!(listed, Ok(Ok(listed)) if listed.iter().any(runs))
 }
 
@@ -146,7 +145,7 @@ fn router(server: Arc<Server>) -> Router {
 
 async fn throttle(State(server): Shared, request: Request, next: Next) -> Response {
     let id = request.uri().path().split('/').nth(2).unwrap_or_default();
-    // Who has no id is known by its address: ids that are made up are not to fill the memory.
+    // A request without a valid id is throttled by its source address, so that made-up ids cannot fill the memory.
     let address = by_address::address(request.extensions().get());
     let id = if server.endpoint.container(id).is_some() { id } else { &address };
     let is_credentials = request.uri().path().starts_with("/v2/credentials");

@@ -1,5 +1,5 @@
-//! What containers use. Rates need two samples: the one that somebody asked for before, or one taken a second ago for
-//! the purpose.
+//! Serves the resource usage of containers. Rates need two samples: the earlier one comes from the previous request, or
+//! is taken a second before the response.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::engine::Known;
 use crate::usage::interfaces;
 use crate::usage::look::of_networks;
 
-/// Between two samples that say something about a rate.
+/// The minimum time between two samples from which a rate is computed.
 const LEAST: Duration = Duration::from_secs(1);
-/// A sample that is older says nothing about now, and is forgotten.
+/// The maximum age of a cached sample. Older samples are too stale for a current rate, and are discarded.
 const MOST: Duration = Duration::from_secs(60);
 
-/// The last sample of each container that somebody asked about.
+/// The latest sample of each container whose stats were requested, by runtime id.
 #[derive(Default)]
 pub(super) struct Samples(Mutex<HashMap<String, Sample>>);
 
@@ -46,7 +46,7 @@ impl Samples {
 // === impl Server ===
 
 impl Server {
-    /// Of one container; none while it does not run.
+    /// Returns the stats of the task's container at index `at`, or `None` if it is not running.
     pub(super) async fn container_stats(&self, task: &Known, at: usize) -> Option<Value> {
         let runtime_id = task.containers.get(at)?.runtime_id.clone()?;
         let before = match self.samples.last(&runtime_id) {
@@ -59,7 +59,8 @@ impl Server {
         Some(with_rates(&before, now))
     }
 
-    /// Of every container of a task, by the runtime's id; null for those that do not run.
+    /// Returns the stats of every container of a task, by runtime id. A container that is not running has an empty
+    /// object.
     pub(super) async fn task_stats(&self, task: &Known) -> Value {
         let all = (0..task.containers.len()).map(async |at| {
             let id = task.containers[at].runtime_id.clone()?;
@@ -72,13 +73,14 @@ impl Server {
     async fn sample(&self, task: &Known, runtime_id: &str) -> Option<Sample> {
         let sandbox = self.parts.pauses.sandbox(&task.desired.id);
         let mut stats = self.parts.runtime.stats(sandbox.as_deref().unwrap_or(runtime_id)).await.ok()??;
-        // What a task's network carries, ECS tells with each of its containers.
+        // ECS reports the task's network traffic in the stats of each of its containers.
         interfaces::add(&mut stats, self.parts.pauses.in_network_of(&task.desired.id));
         Some(Sample { at: Instant::now(), stats })
     }
 }
 
-/// The later sample, with what it says of the time between both.
+/// Returns the stats of `now`, extended with the CPU counters of `before` and the network rates between the two
+/// samples.
 fn with_rates(before: &Sample, now: Sample) -> Value {
     let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
     let mut stats = now.stats;

@@ -1,23 +1,25 @@
-//! How often a container may ask. Each has a bucket of its own: a noisy one takes nothing from the others.
+//! Rate-limits requests to the task endpoint. Each container has a separate token bucket, so a noisy container does not
+//! affect the others.
 
 use std::collections::HashMap;
 
 use berth_process::bucket::{Bucket, Rate};
 use parking_lot::Mutex;
 
-/// Source: ECS agent, `ECS_TASK_METADATA_RPS_LIMIT`: 40 a second, 60 at once.
+/// 40 requests per second, with a burst of 60. Source: ECS agent, `ECS_TASK_METADATA_RPS_LIMIT`.
 const RATE: Rate = Rate { a_second: 40.0, burst: 60.0 };
-/// Buckets that are remembered before the full ones among them are forgotten: a forgotten one is full again.
+/// The number of token buckets at which the full ones are evicted. That loses nothing, because a new bucket starts
+/// full.
 const BUCKETS: usize = 4_096;
 
-/// The buckets.
+/// A rate limiter with one token bucket per client.
 #[derive(Debug, Default)]
 pub(super) struct Throttle(Mutex<HashMap<String, Bucket>>);
 
 // === impl Throttle ===
 
 impl Throttle {
-    /// Whether whoever has this id may ask now.
+    /// Takes a token from the bucket of client `id`. Returns `false` if the client is over its rate limit.
     pub(super) fn admits(&self, id: &str) -> bool {
         let mut buckets = self.0.lock();
         if buckets.len() >= BUCKETS && !buckets.contains_key(id) {

@@ -1,6 +1,7 @@
-//! The limits that a task had as a whole go soon after its end.
+//! Removes the cgroup that enforces a task's task-level limits soon after the task ends.
 //!
-//! Which there are, the runtime knows, and which are needed, the engine; so it makes no difference who made them and when.
+//! The cgroups that the runtime lists are compared with the active tasks, so it does not matter which agent process
+//! created them, or when.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::engine::Handle;
 use crate::limits::TASK_LIMITS_PERIOD;
 use crate::runtime::Runtime;
 
-/// Looks again and again, until the shutdown.
+/// Periodically removes the cgroups of finished tasks, until shutdown.
 pub(crate) async fn run(
     runtime: Arc<dyn Runtime>,
     engine: Handle,
@@ -20,7 +21,7 @@ pub(crate) async fn run(
     let mut ticks = tokio::time::interval(TASK_LIMITS_PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        // Cancel-safe, both.
+        // Both branches are cancel-safe.
         tokio::select! {
             biased;
             () = token.cancelled() => return Ok(()),
@@ -31,7 +32,8 @@ pub(crate) async fn run(
 }
 
 async fn look(runtime: &dyn Runtime, engine: &Handle) {
-    // Listed before the engine is asked: what a task gets that comes meanwhile is not on the list.
+    // List the cgroups before querying the active tasks, so that the cgroup of a task that starts in between is not
+    // removed.
     let limited = runtime.limited_tasks().await;
     if limited.is_empty() {
         return;
@@ -39,7 +41,7 @@ async fn look(runtime: &dyn Runtime, engine: &Handle) {
     let Some(active) = engine.active().await else { return };
     for task in limited.iter().filter(|task| !active.tasks.contains(*task)) {
         if let Err(error) = runtime.unlimit_task(task).await {
-            // Something of it runs for another moment.
+            // A process of the task is still exiting. The next pass retries.
             tracing::debug!(task, error = %error, "cannot remove a task's cgroup");
         }
     }

@@ -1,4 +1,5 @@
-//! What is taken away and what is left alone: only what is ours, old enough, and not in use.
+//! Tests that cleanup removes only containers, volumes and images that belong to this agent, are old enough, and are
+//! unused.
 
 use berth_process::entropy::Entropy;
 use berth_process::shutdown::Shutdown;
@@ -175,7 +176,7 @@ async fn a_container_that_runs_is_never_removed() {
     assert_eq!(host.containers().await, 1);
 }
 
-/// As the engine does it, right before it makes the container.
+/// Creates a task's volume, as the task engine does just before it creates the container.
 async fn make_volume(sim: &Sim, task: &str) {
     let labels = std::collections::BTreeMap::from([(label::TASK.to_owned(), task.to_owned())]);
     let volume = crate::runtime::Volume { name: format!("volume-of-{task}"), labels, ..Default::default() };
@@ -200,7 +201,7 @@ async fn volumes_go_with_their_tasks_but_not_those_of_one_that_comes_meanwhile()
 #[tokio::test(start_paused = true)]
 async fn only_images_that_this_agent_brought_are_removed_and_the_oldest_first() {
     let mut host = host(Options { images_per_cycle: 1, ..Options::default() }).await;
-    // Simulated images are always on the host, so none of them is the agent's.
+    // Simulated images are always present on the host, so none counts as pulled by the agent.
     host.images.ensure("theirs", None).await.unwrap();
     assert!(host.images.pulled().is_empty());
     for reference in ["ours:1", "ours:2"] {

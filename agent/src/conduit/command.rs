@@ -1,4 +1,4 @@
-//! A command in a container.
+//! Runs a command in a container, with its input and output on an exec stream.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::{Broken, Ended, Inputs};
 use crate::runtime::Runtime;
 use crate::runtime::reach::{self, ExecOptions, ExecStreams, TerminalSize};
 
-/// Runs a command until it has ended or whoever asked is gone, with whom it ends too.
+/// Runs a command until it exits. If the client disconnects first, the command is terminated.
 pub(super) async fn run(
     wanted: &wire::Command,
     runtime: &dyn Runtime,
@@ -33,7 +33,7 @@ pub(super) async fn run(
         exit_code(runtime, &id).await
     };
     let ended = tokio::select! {
-        // Not cancel-safe, and need not be: both end here.
+        // Not cancel-safe, which is fine: neither future is resumed afterwards.
         ended = ended => ended,
         () = feed(inputs, input, &id, runtime) => Err(Broken::Abandoned),
     };
@@ -49,7 +49,7 @@ pub(super) async fn run(
     ended
 }
 
-/// What the command prints, until it prints no more.
+/// Forwards the command's stdout and stderr to the client until they are closed.
 async fn push(mut output: reach::Output, outlet: &Outlet) -> Result<(), Broken> {
     while let Some(record) = output.next().await {
         let (is_stderr, bytes) = record?;
@@ -59,7 +59,7 @@ async fn push(mut output: reach::Output, outlet: &Outlet) -> Result<(), Broken> 
     Ok(())
 }
 
-/// Its exit code, once it has one: a command may close its output and go on.
+/// Polls until the command has exited, and returns its exit code. A command can close its output and keep running.
 pub(super) async fn exit_code(runtime: &dyn Runtime, id: &str) -> Ended {
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1), Entropy::system());
     loop {
@@ -70,7 +70,7 @@ pub(super) async fn exit_code(runtime: &dyn Runtime, id: &str) -> Ended {
     }
 }
 
-/// What is typed, until whoever types is gone.
+/// Forwards the client's input and terminal resizes to the command, until the client disconnects.
 async fn feed(inputs: &mut Inputs, input: reach::Input, id: &str, runtime: &dyn Runtime) {
     let mut input = Some(input);
     while let Ok(Some(message)) = inputs.message().await {
@@ -81,14 +81,14 @@ async fn feed(inputs: &mut Inputs, input: reach::Input, id: &str, runtime: &dyn 
                     open.write_all(&bytes).await?;
                     open.flush().await
                 };
-                // What the command does not read any more is nobody's.
+                // If the command has closed its stdin, discard further input.
                 if written.await.is_err() {
                     input = None;
                 }
             }
             Some(Input::End(_)) => {
                 if let Some(mut open) = input.take() {
-                    // A command that has ended reads no more.
+                    // Closing stdin can fail if the command has already exited, which is harmless.
                     let _ = open.shutdown().await;
                 }
             }

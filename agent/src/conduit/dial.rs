@@ -1,4 +1,4 @@
-//! A connection to a port of a container.
+//! Port forwarding: connects an exec stream to a TCP port of a container.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -16,10 +16,10 @@ use crate::runtime::Runtime;
 
 mod namespace;
 
-/// The network of containers that share the host's.
+/// The name of the Docker network of containers that use the host's network.
 const HOST: &str = "host";
 
-/// Connects, and carries bytes until both sides have sent all they had, or whoever asked is gone.
+/// Connects to the port and relays bytes until both sides have finished sending, or the client disconnects.
 pub(super) async fn run(
     wanted: &wire::Dial,
     runtime: &dyn Runtime,
@@ -33,24 +33,24 @@ pub(super) async fn run(
         "" | "localhost" => connect(runtime, runtime_id, port).await?,
         host => connect_beyond(runtime, runtime_id, host, port).await?,
     };
-    // What is sent by hand is to arrive at once.
+    // Disable Nagle's algorithm, so that interactive input is sent immediately.
     let _ = stream.set_nodelay(true);
     let (reading, writing) = stream.into_split();
     let (tell, told) = oneshot::channel();
     let over = async {
         push(reading, outlet).await?;
-        // Its caller may still have something to send.
+        // The container has finished sending, but the client may still have data to send.
         told.await.map_err(|_| Broken::Abandoned)
     };
     tokio::select! {
-        // Not cancel-safe, and need not be: both end here.
+        // Not cancel-safe, which is fine: neither future is resumed afterwards.
         over = over => over.map(|()| 0),
         broken = feed(inputs, writing, tell) => Err(broken),
     }
 }
 
-/// As the container itself would, if its network can be entered: what listens on its loopback is reached too, and a
-/// container without an address of its own. Else at its address.
+/// Connects to a port of the container. Tries loopback in the container's network namespace first, which also works for
+/// a container that has no IP address or listens only on loopback. Falls back to the container's IP addresses.
 async fn connect(runtime: &dyn Runtime, runtime_id: &str, port: u16) -> Result<TcpStream, Broken> {
     let mut refusal = "The container has no address that its instance can reach.".to_owned();
     if let Some(first) = runtime.first_process(runtime_id).await? {
@@ -69,8 +69,8 @@ async fn connect(runtime: &dyn Runtime, runtime_id: &str, port: u16) -> Result<T
     Err(Broken::Failed(refusal))
 }
 
-/// To another host, as the container itself would: what may not be reached from there is not reached. Names are those that
-/// this host knows.
+/// Connects to another host from the container's network namespace, so that the container's network restrictions apply.
+/// The name `host` is resolved by the agent's host, not by the container.
 async fn connect_beyond(
     runtime: &dyn Runtime,
     runtime_id: &str,
@@ -97,7 +97,7 @@ async fn connect_beyond(
     Err(refusal)
 }
 
-/// Where a container is reached from its instance.
+/// Returns the IP addresses at which the host can reach a container.
 async fn addresses(runtime: &dyn Runtime, runtime_id: &str) -> Result<Vec<IpAddr>, Broken> {
     let missing = || Broken::Failed("The container no longer exists.".to_owned());
     let networks = runtime.describe(runtime_id).await?.ok_or_else(missing)?.networks;
@@ -108,7 +108,7 @@ async fn addresses(runtime: &dyn Runtime, runtime_id: &str) -> Result<Vec<IpAddr
     Ok(texts.filter_map(|text| text.parse().ok()).collect())
 }
 
-/// What the container sends, until it sends no more.
+/// Forwards data from the container to the client, until the container closes its side of the connection.
 async fn push(mut reading: OwnedReadHalf, outlet: &Outlet) -> Result<(), Broken> {
     let mut buffer = vec![0; limits::CONDUIT_CHUNK_BYTES];
     loop {
@@ -120,7 +120,8 @@ async fn push(mut reading: OwnedReadHalf, outlet: &Outlet) -> Result<(), Broken>
     }
 }
 
-/// What is sent to it, until its sender is gone; tells when that one has no more to send.
+/// Forwards data from the client to the container, until the client disconnects. Signals on `tell` when the client has
+/// finished sending.
 async fn feed(inputs: &mut Inputs, writing: OwnedWriteHalf, tell: oneshot::Sender<()>) -> Broken {
     let mut open = Some((writing, tell));
     while let Ok(Some(message)) = inputs.message().await {
@@ -128,7 +129,8 @@ async fn feed(inputs: &mut Inputs, writing: OwnedWriteHalf, tell: oneshot::Sende
             (Some(Input::Bytes(bytes)), Some((writing, _))) => writing.write_all(&bytes).await,
             (Some(Input::End(_)), open) => {
                 if let Some((mut writing, tell)) = open.take() {
-                    // Whoever closed its end already knows that there is no more.
+                    // Ignore the error: if the container has already closed the connection, it needs no end-of-stream
+                    // signal.
                     let _ = writing.shutdown().await;
                     let _ = tell.send(());
                 }

@@ -1,4 +1,4 @@
-//! Files out of a container and into it, as tar archives that nobody here looks into.
+//! Copies files out of and into a container, as tar archives that the agent relays without parsing them.
 
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::conduit_input::Input;
@@ -13,7 +13,7 @@ use crate::limits;
 use crate::runtime::Runtime;
 use crate::runtime::reach::FileKind;
 
-/// Sends a file or a directory.
+/// Sends a file or directory of the container to the client as a tar archive.
 pub(super) async fn read(
     path: &str,
     runtime: &dyn Runtime,
@@ -31,13 +31,14 @@ pub(super) async fn read(
     };
     let gone = async { while let Ok(Some(_)) = inputs.message().await {} };
     tokio::select! {
-        // Not cancel-safe, and need not be: both end here.
+        // Not cancel-safe, which is fine: neither future is resumed afterwards.
         sent = sent => sent,
         () = gone => Err(Broken::Abandoned),
     }
 }
 
-/// Says what a path leads to, by its exit code.
+/// Returns the file type of `path` as an exit code: 0 for a directory, 1 for any other file, and 2 if it does not
+/// exist.
 pub(super) async fn stat(path: &str, runtime: &dyn Runtime, runtime_id: &str) -> Ended {
     Ok(match runtime.stat_file(runtime_id, path).await? {
         FileKind::Directory => 0,
@@ -46,7 +47,7 @@ pub(super) async fn stat(path: &str, runtime: &dyn Runtime, runtime_id: &str) ->
     })
 }
 
-/// Unpacks what comes into a directory.
+/// Unpacks the tar archive that the client sends into the directory `path` of the container.
 pub(super) async fn write(path: &str, runtime: &dyn Runtime, runtime_id: &str, inputs: &mut Inputs) -> Ended {
     let (sender, archive) = mpsc::channel::<Result<Bytes, std::io::Error>>(limits::CONDUIT_CHUNKS);
     let written = runtime.write_files(runtime_id, path, ReceiverStream::new(archive).boxed());
@@ -54,12 +55,12 @@ pub(super) async fn write(path: &str, runtime: &dyn Runtime, runtime_id: &str, i
         let sender = sender;
         loop {
             match inputs.message().await.ok().flatten().map(|message| message.input) {
-                // When nobody takes it any more, the result says why.
+                // If the runtime has stopped reading the archive, `written` returns the reason.
                 Some(Some(Input::Bytes(bytes))) => drop(sender.send(Ok(bytes.into())).await),
                 Some(Some(Input::End(_))) => break,
                 Some(Some(Input::Size(_)) | None) => {}
                 None => {
-                    // Half an archive must not pass for a whole one.
+                    // Send an error, so that a truncated archive is not mistaken for a complete one.
                     let broken = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
                     let _ = sender.send(Err(broken)).await;
                     return Err(Broken::Abandoned);
@@ -71,9 +72,9 @@ pub(super) async fn write(path: &str, runtime: &dyn Runtime, runtime_id: &str, i
     let mut written = std::pin::pin!(written);
     tokio::select! {
         biased;
-        // Cancel-safe: it is polled in place, and goes on below.
+        // Cancel-safe: `written` is polled by reference, and awaited again below.
         written = &mut written => return Ok(written.map(|()| 0)?),
-        // Not cancel-safe, and need not be: it has ended.
+        // Not cancel-safe, which is fine: `fed` is not resumed afterwards.
         fed = fed => fed?,
     }
     Ok(written.await.map(|()| 0)?)

@@ -1,11 +1,12 @@
-//! What goes to whoever asked: chunks, as fast as they are taken, and a last word.
+//! Sends an exec stream's output to the client: data chunks with backpressure, then a final message with the exit code
+//! or error.
 
 use berth_proto::agent::v1 as wire;
 use tokio::sync::mpsc;
 
 use super::{Broken, Ended};
 
-/// The way out of one conduit.
+/// The sending half of an exec stream.
 pub(super) struct Outlet {
     request_id: String,
     sender: mpsc::Sender<wire::ConduitOutput>,
@@ -18,30 +19,30 @@ impl Outlet {
         Self { request_id, sender }
     }
 
-    /// Says whose conduit this is.
+    /// Sends the first message, which tells the controller the request id of this stream.
     pub(super) fn announce(&self) {
-        // There is room: it is the first.
+        // The channel cannot be full, because this is the first message.
         let _ = self.sender.try_send(self.message());
     }
 
-    /// Waits until it is taken.
+    /// Sends a chunk of output, waiting while the channel is full.
     pub(super) async fn bytes(&self, source: wire::LogSource, bytes: Vec<u8>) -> Result<(), Broken> {
         self.send(wire::ConduitOutput { source: source.into(), bytes, ..self.message() }).await
     }
 
-    /// The container sends nothing more.
+    /// Signals to the client that the container has finished sending.
     pub(super) async fn end(&self) -> Result<(), Broken> {
         self.send(wire::ConduitOutput { end: true, ..self.message() }).await
     }
 
-    /// The last word.
+    /// Sends the final message, with the exit code or the error.
     pub(super) async fn finish(self, ended: Ended) {
         let last = match ended {
             Ok(code) => wire::ConduitOutput { exit_code: Some(code), ..self.message() },
             Err(Broken::Failed(error)) => wire::ConduitOutput { error, ..self.message() },
             Err(Broken::Abandoned) => return,
         };
-        // Whoever asked may be gone.
+        // The client may have disconnected.
         let _ = self.send(last).await;
     }
 

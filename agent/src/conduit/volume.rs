@@ -1,4 +1,4 @@
-//! A controller's access to a persistent volume: probe, export, import and removal.
+//! Serves a controller's requests to probe, export, import and remove a persistent volume.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,32 +22,33 @@ use crate::volume::registry::{Registry, State};
 use crate::volume::tool::EMPTY;
 use crate::volume::toolbox::{self, IfMissing, Toolbox};
 
-/// What a simulated host answers to a probe. All of them share one storage, so a move has nothing to copy.
+/// A simulated host's response to a storage probe. All simulated hosts share one storage, so moving a volume copies
+/// nothing.
 const SIMULATED_STORAGE: &str = "simulated 0";
-/// How often the removal of what a failed import left is retried, and how long an attempt may take.
+/// The interval between attempts to remove the leftovers of failed imports, and the timeout of each attempt.
 const SWEEP_PERIOD: Duration = Duration::from_secs(15);
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The volumes of this host, as conduits reach them.
+/// Gives exec streams access to the persistent volumes of this host.
 #[derive(Clone)]
 pub struct Volumes {
     runtime: Arc<dyn Runtime>,
     pauses: Arc<Pauses>,
     registry: Registry,
-    /// The sources that a request is working on.
+    /// The volume sources that a request is currently using.
     busy: Arc<Mutex<BTreeSet<String>>>,
 }
 
 // === impl Volumes ===
 
 impl Volumes {
-    /// The volumes of this runtime.
     #[must_use]
     pub fn new(runtime: Arc<dyn Runtime>, pauses: Arc<Pauses>, registry: Registry) -> Self {
         Self { runtime, pauses, registry, busy: Arc::default() }
     }
 
-    /// Removes the Docker volumes of imports that a crash, a full disk or a failed engine interrupted, until the shutdown.
+    /// Periodically removes the Docker volumes of imports that were interrupted by a crash, a full disk or a Docker
+    /// failure. Runs until shutdown.
     pub async fn sweep(self, token: CancellationToken) -> Result<(), Infallible> {
         let sweeps = async {
             loop {
@@ -79,7 +80,7 @@ impl Volumes {
         ended
     }
 
-    /// Ends the work on a source, which leaves no staged copy behind.
+    /// Removes any staged copy that a failed import left for `source`, and marks the source as not busy.
     async fn release(&self, source: &Source) {
         if let Ok(Err(error)) = timeout(SWEEP_TIMEOUT, Box::pin(self.remove_staged(source))).await {
             tracing::info!(
@@ -91,7 +92,7 @@ impl Volumes {
         self.busy.lock().remove(source.as_str());
     }
 
-    /// A volume into which somebody else has put files stays.
+    /// Removes the volume that a failed import staged, unless it contains files that the import did not write.
     async fn remove_staged(&self, source: &Source) -> Result<(), Broken> {
         let staged = self.registry.staged().await.map_err(failed)?;
         if !staged.iter().any(|volume| Source::from_message(volume).as_ref() == Some(source)) {
@@ -171,7 +172,7 @@ impl Volumes {
                 ended = self.commit(volume, &toolbox, outlet).await;
             }
             if ended != Ok(0) {
-                // If this fails too, the next import removes what was unpacked.
+                // If discarding fails too, the next import removes the partly unpacked files.
                 let _ = self.run_to_end(&toolbox, "discard", outlet).await;
             }
         }
@@ -187,7 +188,7 @@ impl Volumes {
         }
     }
 
-    /// Runs an action that must not be interrupted when the controller goes away.
+    /// Runs a volume tool action to completion, even if the controller disconnects.
     async fn run_to_end(&self, toolbox: &Toolbox, action: &str, outlet: &Outlet) -> Ended {
         let options = ExecOptions { command: toolbox.command(action), ..ExecOptions::default() };
         let mut streams = self.runtime.exec(&toolbox.runtime_id, &options).await?;
@@ -201,7 +202,7 @@ impl Volumes {
         self.mark(volume, State::Retired).await?;
         let Source::Docker(name) = source else { return Ok(0) };
         if !self.registry.is_disposable(volume).await.map_err(failed)? {
-            // Another persistent volume has the same source.
+            // Keep the data, because another persistent volume uses the same source.
             return Ok(0);
         }
         // Docker keeps a volume for as long as any container refers to it, running or not.

@@ -1,12 +1,14 @@
-//! Which Docker the agent uses: what it was told, else what `docker` itself would use.
+//! Chooses the address of the Docker daemon: the configured address, or else the one that the `docker` command would
+//! use.
 //!
-//! An address is read as `docker` reads it: without a scheme it is TCP, without a port that is 2375.
+//! Addresses are parsed as `docker` parses them: the scheme defaults to TCP, and the port to 2375.
 
-/// The socket that Docker listens on unless it is told otherwise.
+/// Docker's default socket.
 const USUAL: &str = "unix:///var/run/docker.sock";
 const USUAL_PORT: &str = "2375";
 
-/// The address for what was configured, empty when nothing was, in the environment that `variable` reads.
+/// Returns the address of the Docker daemon: `configured` unless it is empty, then `DOCKER_HOST`, then the default
+/// socket. `variable` reads an environment variable.
 pub(super) fn resolve(configured: &str, variable: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let set = |name| variable(name).filter(|value| !value.is_empty());
     let tls = ["DOCKER_TLS_VERIFY", "DOCKER_TLS"].into_iter().find(|name| set(name).is_some());
@@ -24,7 +26,8 @@ pub(super) fn resolve(configured: &str, variable: impl Fn(&str) -> Option<String
     normal(&address).ok_or_else(|| format!("{source}: {address} is neither unix://PATH nor tcp://HOST:PORT"))
 }
 
-/// The same address, written in full.
+/// Returns a Docker address with its default scheme, host and port filled in, or `None` if it is invalid or
+/// unsupported.
 fn normal(address: &str) -> Option<String> {
     let (scheme, place) = address.split_once("://").unwrap_or(("tcp", address));
     match scheme {
@@ -32,7 +35,7 @@ fn normal(address: &str) -> Option<String> {
         "unix" => Some(address.to_owned()),
         "tcp" | "http" => {
             let place = place.trim_end_matches('/');
-            // The colons within brackets are those of an IPv6 address.
+            // Colons inside brackets belong to an IPv6 address, and do not introduce a port.
             let has_port = place.rsplit(']').next().is_some_and(|end| end.contains(':'));
             let place = if has_port { place.to_owned() } else { format!("{place}:{USUAL_PORT}") };
             let place = if place.starts_with(':') { format!("127.0.0.1{place}") } else { place };

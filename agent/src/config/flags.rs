@@ -1,4 +1,4 @@
-//! The command line and the environment.
+//! The agent's command-line flags and environment variables.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -177,7 +177,7 @@ pub struct Flags {
     otlp_endpoint: Option<String>,
 }
 
-/// Puts what was given over what was there.
+/// Overrides each named field of the configuration with its flag, if the flag was given.
 macro_rules! over {
     ($config:ident, $flags:ident: $($name:ident),* $(,)?) => {
         $(if let Some(value) = $flags.$name { $config.$name = value; })*
@@ -187,7 +187,7 @@ macro_rules! over {
 // === impl Flags ===
 
 impl Flags {
-    /// The configuration with these flags over it.
+    /// Returns `config` with these flags applied on top of it.
     #[must_use]
     pub fn over(self, mut config: Config) -> Config {
         let flags = self;
@@ -215,7 +215,7 @@ impl Flags {
         config.attributes.extend(flags.attributes);
         config.attributes.extend(flags.attributes_file.unwrap_or_default());
         config.file_systems.extend(flags.file_systems);
-        // What cannot be an address stays, and is among the mistakes.
+        // An invalid address is left unchanged, and `Config::mistakes` reports it.
         if let Ok(address) = docker_host::resolve(&config.docker_host, variable) {
             config.docker_host = address;
         }

@@ -1,4 +1,5 @@
-//! The order in which containers start: `dependsOn`, links, shared volumes and routed logs as edges of one graph.
+//! Computes the start order of containers, as one dependency graph of `dependsOn`, links, `volumesFrom` and FireLens
+//! log routing.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +8,17 @@ use berth_proto::ecs::v1 as ecs;
 
 use crate::{firelens, limits};
 
-/// ECS's default of `restartPolicy.restartAttemptPeriod`.
+/// The ECS default of `restartPolicy.restartAttemptPeriod`, in seconds.
 const RESTART_PERIOD_S: i32 = 300;
 
-/// Every container with what it waits for. A name that no container has becomes an edge out of range, which
-/// [`fault`] finds.
+/// Returns the start dependencies of every container. A dependency on an unknown name gets an out-of-range index, which
+/// [`fault`] detects.
 pub(super) fn order(containers: &[ecs::ContainerDefinition]) -> Vec<step::Container> {
     let mut edges: Vec<_> = containers.iter().map(|container| declared(container, containers)).collect();
     if let Some((router, _)) = firelens::router(containers) {
-        // Nothing that is written before the router listens is lost, and it hears the last words of the others. One that it
-        // waits for itself, over others too, is heard from the router's start on.
+        // Containers with routed logs start after the log router and stop before it, so that no output is lost. The
+        // exception is a container that the router depends on, even indirectly: its logs are only routed once the
+        // router has started.
         let before = reached(&edges, router);
         let routed = containers.iter().map(|container| firelens::routed(container).is_some());
         for (at, _) in routed.enumerate().filter(|(at, is_routed)| *is_routed && !before.contains(at)) {
@@ -26,7 +28,7 @@ pub(super) fn order(containers: &[ecs::ContainerDefinition]) -> Vec<step::Contai
     containers.iter().zip(edges).map(|(container, depends_on)| one(container, depends_on)).collect()
 }
 
-/// A container, and all that it waits for over others.
+/// Returns the container `from` and all its direct and indirect dependencies.
 fn reached(edges: &[Vec<Dependency>], from: usize) -> BTreeSet<usize> {
     let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
     while let Some(at) = open.pop() {
@@ -37,7 +39,7 @@ fn reached(edges: &[Vec<Dependency>], from: usize) -> BTreeSet<usize> {
     reached
 }
 
-/// Why containers like these cannot run as a task.
+/// Returns the reason why these containers cannot run as a task, or `None` if they can.
 pub(super) fn fault(containers: &[ecs::ContainerDefinition], order: &[step::Container]) -> Option<String> {
     if containers.is_empty() {
         return Some("Task failed to start: its task definition has no containers".to_owned());
@@ -49,7 +51,7 @@ pub(super) fn fault(containers: &[ecs::ContainerDefinition], order: &[step::Cont
         .then(|| "TaskDependencyError: Task dependencies cannot be resolved".to_owned())
 }
 
-/// What a definition says that its container waits for.
+/// Returns the dependencies that a container declares with `dependsOn`, `links` and `volumesFrom`.
 fn declared(container: &ecs::ContainerDefinition, all: &[ecs::ContainerDefinition]) -> Vec<Dependency> {
     let position = |name: &str| all.iter().position(|other| other.name() == name).unwrap_or(usize::MAX);
     let depends_on = container.depends_on.iter().map(|dependency| Dependency {
@@ -71,7 +73,7 @@ fn one(container: &ecs::ContainerDefinition, depends_on: Vec<Dependency>) -> ste
     step::Container {
         essential: container.essential.unwrap_or(true),
         depends_on,
-        // 0 is no limit, as for the ECS agent.
+        // A start timeout of 0 means no timeout, as in the ECS agent.
         start_timeout_ms: container
             .start_timeout
             .filter(|seconds| *seconds > 0)

@@ -1,9 +1,9 @@
-//! Overrides of a run, merged into the containers of the task definition.
+//! Merges a task's overrides into the containers of its task definition.
 
 use berth_proto::ecs::v1 as ecs;
 
-/// The containers with their overrides. An override of a container that does not exist changes nothing: the
-/// controller has refused it long before.
+/// Returns the containers with their overrides applied. An override for an unknown container is ignored, because the
+/// controller has already rejected such requests.
 pub(super) fn merge(
     containers: &[ecs::ContainerDefinition],
     overrides: Option<&ecs::TaskOverride>,
@@ -22,7 +22,8 @@ fn merge_one(container: &mut ecs::ContainerDefinition, change: &ecs::ContainerOv
         container.command.clone_from(&change.command);
     }
     for pair in &change.environment {
-        // One that is there more than once is set as often, and a process sees the last.
+        // Remove every earlier entry for this variable: a definition can list it several times, and the process sees
+        // the last value.
         container.environment.retain(|known| known.name != pair.name);
         container.environment.push(pair.clone());
     }

@@ -1,12 +1,12 @@
-//! What a task takes of its instance, and what it still takes when some of its containers have ended.
+//! Computes the resources that a task holds on its instance, which shrink as its containers stop.
 
 use berth_model::ecs::resource::Requirements;
 use berth_proto::ecs::v1 as ecs;
 
 use super::Definition;
 
-/// What the containers for which `is_live` says so take. What the task has as a whole is held as long as any of them
-/// lives; the controllers count the same way.
+/// Returns the resources of the containers for whose index `is_live` returns true. Task-level resources are held while
+/// any container is live. The controllers count resources the same way.
 pub(super) fn requirements(definition: &Definition, is_live: impl Fn(usize) -> bool) -> Requirements {
     let mut sum = Requirements::default();
     let mut is_any = false;
@@ -22,7 +22,7 @@ pub(super) fn requirements(definition: &Definition, is_live: impl Fn(usize) -> b
     sum
 }
 
-/// How many GPUs a container has to itself.
+/// Returns the number of GPUs that a container reserves exclusively.
 pub(crate) fn gpus(container: &ecs::ContainerDefinition) -> u32 {
     let of_gpus = |one: &&ecs::ResourceRequirement| one.r#type() == ecs::ResourceType::Gpu;
     let requirements = container.resource_requirements.iter().filter(of_gpus);
@@ -33,7 +33,7 @@ fn of_container(container: &ecs::ContainerDefinition, mode: ecs::NetworkMode) ->
     let positive = |amount: i32| u32::try_from(amount).unwrap_or(0);
     let mut needs = Requirements {
         cpu_units: positive(container.cpu()),
-        // ECS places by the soft limit when there is one.
+        // ECS uses the soft memory limit for placement if one is set.
         memory_mib: positive(container.memory_reservation.or(container.memory).unwrap_or(0)),
         gpus: gpus(container),
         ..Requirements::default()

@@ -1,9 +1,9 @@
-//! The address of the endpoint: link-local, the same on every host, on an interface of our own.
+//! The task endpoint's IP address, which is link-local, the same on every host, and assigned to a dedicated interface.
 //!
-//! Containers on a bridge reach it over their gateway, which is this host; containers in the host's network reach it
-//! directly. It does not listen on the standard port, which belongs to the containers of this host, though of all its
-//! addresses (`super::redirect`). The interface is named after the instance, so that agents that share a host do not
-//! take it from each other; a port, of course, only one of them can have.
+//! Containers on a bridge reach it through their gateway, which is this host. Containers in the host's network reach it
+//! directly. The endpoint does not listen on port 80, because containers could then not publish that port on all
+//! addresses (see `super::redirect`). The interface is named after the instance, so that agents on the same host do not
+//! remove each other's interface. Only one of them can have a given port.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,33 +14,35 @@ use berth_process::net::{self, Listen as _, TcpListen};
 
 use crate::program::run;
 
-/// Where clients of AWS expect it.
+/// The address at which AWS SDKs expect the task endpoint.
 pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(169, 254, 170, 2);
-/// See [`ADDRESS`].
+/// The port at which AWS SDKs expect the task endpoint, on [`ADDRESS`].
 pub(super) const STANDARD_PORT: u16 = 80;
-/// Where it is, if another agent of this host is not: a port that hosts keep for it. Source: the ECS agent.
+/// The reserved port on which the endpoint listens, unless another agent on this host already uses it. Source: the ECS
+/// agent.
 pub(super) const PORT: u16 = 51_679;
 
-/// Where tasks are answered that ask for names, at the same address. Source: as above.
+/// The reserved port on which the DNS resolver for tasks listens, at the endpoint's address. Source: the ECS agent's
+/// reserved ports.
 pub(crate) const NAMES_PORT: u16 = 51_680;
 
-/// How often it is looked whether somebody removed the interface.
+/// The interval between checks that the endpoint's interface still exists.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
 const PREFIX: &str = "berth-";
-/// Characters of the instance's id in the name: an interface has at most 15.
+/// The number of characters of the instance id in the interface name, which Linux limits to 15 characters.
 const ID_CHARACTERS: usize = 8;
 
-/// An interface that has the address.
+/// The network interface that holds the endpoint's address.
 #[derive(Debug)]
 pub(super) struct Interface {
     name: String,
 }
 
-/// Takes away the interfaces of agents that are not there any more: one that is killed leaves its own.
+/// Removes the endpoint interfaces of agents that have exited. An agent that is killed leaves its interface behind.
 pub(super) async fn remove_left() -> Result<(), String> {
     let listed = run("ip", &["-o", "link", "show", "type", "bridge"], "").await?;
-    // `7: berth-01234567: <BROADCAST…`
+    // A line looks like `7: berth-01234567: <BROADCAST…`.
     let names = listed.lines().filter_map(|line| line.split(": ").nth(1));
     for name in names.filter(|name| is_ours(name)) {
         ip(&["link", "delete", "dev", name]).await?;
@@ -48,12 +50,13 @@ pub(super) async fn remove_left() -> Result<(), String> {
     Ok(())
 }
 
-/// Whether an agent that lives listens at the address. Whoever answers for names goes on after its agent.
+/// Returns whether a running agent listens on the endpoint's address. The DNS port does not count, because the resolver
+/// outlives its agent.
 pub(crate) fn is_served() -> bool {
     listening_ports().any(|port| port != NAMES_PORT)
 }
 
-/// Whether somebody answers there for names.
+/// Returns whether a DNS resolver listens on the endpoint's address.
 pub(crate) fn has_names() -> bool {
     listening_ports().any(|port| port == NAMES_PORT)
 }
@@ -63,9 +66,9 @@ fn listening_ports() -> impl Iterator<Item = u16> {
     ports_of(&table).into_iter()
 }
 
-/// The ports of the address on which somebody listens, from the kernel's table of sockets.
+/// Parses the contents of `/proc/net/tcp`, and returns the listening ports on the endpoint's address.
 fn ports_of(table: &str) -> Vec<u16> {
-    // As the kernel writes it: the bytes in the order of the machine, and 0A for one that listens.
+    // The kernel prints addresses in hexadecimal in native byte order, and the listening state as 0A.
     let address = format!("{:08X}:", u32::from_ne_bytes(ADDRESS.octets()));
     let port = |line: &str| {
         let mut columns = line.split_whitespace().skip(1);
@@ -76,14 +79,14 @@ fn ports_of(table: &str) -> Vec<u16> {
     table.lines().skip(1).filter_map(port).collect()
 }
 
-/// Whether an interface is named as those of endpoints are.
+/// Returns whether `name` is the name of an endpoint interface.
 fn is_ours(name: &str) -> bool {
     let is_id = |id: &str| id.len() == ID_CHARACTERS && id.bytes().all(|one| one.is_ascii_hexdigit());
     name.strip_prefix(PREFIX).is_some_and(is_id)
 }
 
-/// Listens on the port that was taken before, so that containers find it again; else on [`PORT`]; else, when another
-/// agent of this host has that, on any.
+/// Listens on the previous run's port `known`, so that running containers still reach the endpoint. Falls back to
+/// [`PORT`], and then to any free port if another agent on this host has that.
 pub(super) fn listen(known: Option<u16>) -> io::Result<(TcpListen, u16)> {
     let candidates = known.into_iter().filter(|port| *port != STANDARD_PORT).chain([PORT]);
     for port in candidates {
@@ -100,8 +103,8 @@ pub(super) fn listen(known: Option<u16>) -> io::Result<(TcpListen, u16)> {
 // === impl Interface ===
 
 impl Interface {
-    /// Makes the interface, or takes the one that an earlier run left. A bridge without ports: the one kind that every
-    /// host with a container engine has.
+    /// Creates the interface, or reuses the one from an earlier run. It is a bridge without ports, the only interface
+    /// type that every host with a container runtime supports.
     pub(super) async fn add(instance_id: &str) -> Result<Self, String> {
         let short = instance_id.get(..ID_CHARACTERS).unwrap_or(instance_id);
         let name = format!("{PREFIX}{short}");
@@ -118,7 +121,7 @@ impl Interface {
         }
     }
 
-    /// Makes it again whenever it is gone, for ever.
+    /// Recreates the interface and its address whenever they are removed. Never returns.
     pub(super) async fn keep(&self) {
         let mut ticks = tokio::time::interval(LOOK_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -129,7 +132,7 @@ impl Interface {
                 continue;
             }
             if shown.is_err() {
-                // What is wrong shows in what follows.
+                // Ignore the error: if the interface cannot be created, `set_up` fails and that is logged.
                 let _ = ip(&["link", "add", "name", &self.name, "type", "bridge"]).await;
             }
             match self.set_up().await {
@@ -145,12 +148,12 @@ impl Interface {
         let address = format!("{ADDRESS}/32");
         ip(&["address", "replace", &address, "dev", &self.name]).await?;
         ip(&["link", "set", "dev", &self.name, "up"]).await?;
-        // What stands for names ends here as well, where the proxy takes it.
+        // Route the virtual IPs of service names to this host too, where the proxy accepts their traffic.
         ip(&["route", "replace", "local", &RANGE.to_string(), "dev", &self.name, "src", &ADDRESS.to_string()])
             .await
     }
 
-    /// Takes it away, and the address with it.
+    /// Deletes the interface, and with it the endpoint's address.
     pub(super) async fn remove(self) {
         if let Err(error) = ip(&["link", "delete", "dev", &self.name]).await {
             tracing::info!(interface = self.name, error, "cannot remove an interface");

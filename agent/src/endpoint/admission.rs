@@ -1,7 +1,7 @@
-//! Lets tasks in where the host's firewall refuses what it does not know, as ufw's does: the way to the endpoint ends on this
-//! host, which the container engine's own rules say nothing about.
+//! Adds iptables rules that let tasks reach the task endpoint through a default-deny host firewall such as ufw.
+//! Docker's rules do not cover this traffic, because its destination is the host itself.
 //!
-//! Firewalld needs none of this: it lets in what was led somewhere else (`super::redirect`).
+//! Firewalld does not need these rules, because it accepts packets that were redirected (see `super::redirect`).
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use berth_model::servicediscovery::view::connect::RANGE;
 use super::address::{ADDRESS, NAMES_PORT};
 use crate::program::run;
 
-/// What the rules are known by.
+/// The iptables comment that identifies the endpoint's rules.
 const MARK: &str = "berth-endpoint";
-/// How often it is looked whether somebody wiped it.
+/// The interval between checks that the iptables rules still exist.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// Lets them in to this port, for ever.
+/// Adds the firewall rules that let tasks reach the endpoint on `port`, and restores them whenever they are removed.
 pub(super) async fn keep(port: u16) {
     if run("iptables", &["--version"], "").await.is_err() {
-        // Then no firewall here has rules of its kind.
+        // Without iptables, this host has no iptables-based firewall to open.
         return;
     }
     let mut ticks = tokio::time::interval(LOOK_PERIOD);
@@ -35,24 +35,25 @@ pub(super) async fn keep(port: u16) {
     }
 }
 
-/// Closes this port again.
+/// Removes the firewall rules for the endpoint on `port`.
 pub(super) async fn remove(port: u16) {
     for rule in rules(port) {
         let _ = iptables("-D", &rule).await;
     }
 }
 
-/// Closes what agents left that are not there any more.
+/// Removes the firewall rules that agents which have exited left behind.
 pub(super) async fn remove_left() {
     let rules = run("iptables", &["-w", "5", "-S", "INPUT"], "").await.unwrap_or_default();
     for rule in rules.lines().filter(|rule| rule.contains(MARK)) {
-        // `-A INPUT -d 169.254.170.2/32 …`
+        // A line looks like `-A INPUT -d 169.254.170.2/32 …`.
         let rule: Vec<String> = rule.split_whitespace().skip(2).map(str::to_owned).collect();
         let _ = iptables("-D", &rule).await;
     }
 }
 
-/// To the endpoint, to who answers for names, and to what stands for them.
+/// Returns the iptables rules that accept traffic to the task endpoint, the DNS resolver, and the virtual IPs of
+/// service names.
 fn rules(port: u16) -> [Vec<String>; 4] {
     let to = [
         format!("{ADDRESS} -p tcp --dport {port}"),

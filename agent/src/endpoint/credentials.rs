@@ -1,4 +1,5 @@
-//! A task's credentials among its files, where they outlive the agent and never reach a disk.
+//! Saves a task's role credentials with its in-memory files, where they survive an agent restart and never reach a
+//! disk.
 
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
@@ -8,7 +9,8 @@ use prost::Message as _;
 
 use crate::task_files::TaskFiles;
 
-/// The other files start with the name of a container, which has no dot.
+/// The name of the credentials file. It cannot collide with a task's other files, which start with a container name and
+/// so never with a dot.
 const FILE: &str = ".credentials";
 
 pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) {
@@ -21,13 +23,13 @@ pub(crate) fn save(files: &TaskFiles, task_id: &str, credentials: &Credentials) 
     }
 }
 
-/// The saved credentials, if they are still valid at `at_ms`.
+/// Returns the task's saved credentials, if they are still valid at `at_ms`.
 pub(crate) fn load(files: &TaskFiles, task_id: &str, at_ms: i64) -> Option<Credentials> {
     let saved = Credentials::read(&std::fs::read(files.path(task_id, FILE)).ok()?).ok()?;
     (saved.expiration?.seconds > at_ms / 1_000).then_some(saved)
 }
 
-/// The response that AWS's SDKs expect.
+/// Renders credentials as the JSON response that AWS SDKs expect.
 pub(crate) fn show(credentials: &Credentials) -> Response {
     let body = serde_json::json!({
         "RoleArn": credentials.role_arn,

@@ -1,17 +1,17 @@
-//! The ids in paths: what they name, and the code that only this instance can make.
+//! Creates and verifies the ids in task endpoint paths. Each carries an HMAC that only this instance can compute.
 
 use std::fmt::Write as _;
 
 use berth_process::entropy::Entropy;
 use ring::hmac;
 
-/// Hexadecimal digits of the code: 128 bits are beyond guessing.
+/// The length of an id's HMAC in hexadecimal digits. 128 bits cannot be guessed.
 const CODE_DIGITS: usize = 32;
 
-/// Makes ids and reads them.
+/// The HMAC key that signs and verifies the ids in endpoint paths.
 pub(super) struct Ids(hmac::Key);
 
-/// A key, as it is remembered.
+/// Generates a random HMAC key, in the hexadecimal form in which it is stored.
 pub(super) fn new_key(entropy: &Entropy) -> String {
     format!("{:032x}{:032x}", entropy.u128(), entropy.u128())
 }
@@ -23,25 +23,25 @@ impl Ids {
         Self(hmac::Key::new(hmac::HMAC_SHA256, key_hex.as_bytes()))
     }
 
-    /// Of a container, by the position that it has in its task.
+    /// Returns the signed id of the task's container at index `at`.
     pub(super) fn of_container(&self, task_id: &str, at: usize) -> String {
         let subject = format!("{task_id}-{at}");
         format!("{subject}-{}", self.code("container", &subject))
     }
 
-    /// Of the credentials of a task.
+    /// Returns the signed id of a task's credentials.
     pub(super) fn of_credentials(&self, task_id: &str) -> String {
         format!("{task_id}-{}", self.code("credentials", task_id))
     }
 
-    /// The task and the position that an id of [`Self::of_container`] names.
+    /// Verifies an id from [`Self::of_container`], and returns its task id and container index.
     pub(super) fn container<'a>(&self, id: &'a str) -> Option<(&'a str, usize)> {
         let subject = self.checked("container", id)?;
         let (task_id, at) = subject.rsplit_once('-')?;
         Some((task_id, at.parse().ok()?))
     }
 
-    /// The task that an id of [`Self::of_credentials`] names.
+    /// Verifies an id from [`Self::of_credentials`], and returns its task id.
     pub(super) fn credentials<'a>(&self, id: &'a str) -> Option<&'a str> {
         self.checked("credentials", id)
     }
@@ -49,7 +49,7 @@ impl Ids {
     fn checked<'a>(&self, kind: &str, id: &'a str) -> Option<&'a str> {
         let (subject, code) = id.rsplit_once('-')?;
         let expected = self.code(kind, subject);
-        // In constant time: what is compared is a secret.
+        // Compare in constant time, because the expected code is a secret.
         let same =
             ring::hmac::verify(&self.0, code.as_bytes(), hmac::sign(&self.0, expected.as_bytes()).as_ref());
         same.is_ok().then_some(subject)

@@ -1,19 +1,20 @@
-//! The standard port of the endpoint leads to the one that it listens on.
+//! Redirects port 80 of the task endpoint's address to the port on which the endpoint listens, using nftables.
 //!
-//! Listening on port 80 of one address keeps everybody else from port 80 of all addresses, and that is the one that
-//! containers publish most. The rules come before the container engine's own, which would lead there what is meant for us.
+//! Listening on port 80 of one address would prevent containers from binding port 80 on all addresses, and that is the
+//! port they publish most often. The rules run before Docker's, which would otherwise send the endpoint's traffic to
+//! such a container.
 
 use std::time::Duration;
 
 use super::address::{ADDRESS, STANDARD_PORT};
 use crate::program::run;
 
-/// A table of our own, so that it can be replaced and taken away as a whole.
+/// A dedicated nftables table, so that the rules can be replaced and removed as a whole.
 const TABLE: &str = "berth-endpoint";
-/// How often it is looked whether somebody wiped it.
+/// The interval between checks that the redirect rules still exist.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// Packets to the standard port go to another one.
+/// The nftables rules that redirect the endpoint's standard port to `port`.
 #[derive(Debug)]
 pub(super) struct Redirect {
     port: u16,
@@ -22,13 +23,13 @@ pub(super) struct Redirect {
 // === impl Redirect ===
 
 impl Redirect {
-    /// Makes it, or takes over the one that an earlier run left.
+    /// Installs the redirect, replacing any that an earlier run left.
     pub(super) async fn add(port: u16) -> Result<Self, String> {
         run("nft", &["-f", "-"], &script(port)).await?;
         Ok(Self { port })
     }
 
-    /// Makes it again whenever it is gone, for ever.
+    /// Reinstalls the redirect whenever its rules are removed. Never returns.
     pub(super) async fn keep(&self) {
         let mut ticks = tokio::time::interval(LOOK_PERIOD);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -50,17 +51,17 @@ impl Redirect {
     }
 }
 
-/// Takes it away; it is no error when it is not there.
+/// Removes the redirect, if it exists.
 pub(super) async fn remove() {
     let _ = run("nft", &["delete", "table", "ip", TABLE], "").await;
 }
 
-/// Whether both rules are in the table as it is listed.
+/// Returns whether the output of `nft list table` contains both redirect rules.
 fn is_whole(listing: &str, port: u16) -> bool {
     listing.matches(&format!("dnat to {ADDRESS}:{port}")).count() == 2
 }
 
-/// The table, whatever was there before.
+/// Returns an nftables script that creates the redirect table, replacing any existing one.
 fn script(port: u16) -> String {
     let chain = |hook: &str| {
         format!(

@@ -23,32 +23,35 @@ use super::{FILE, credentials, recall};
 use crate::detour::Detour;
 use crate::task_files::TaskFiles;
 
-/// The same reserved port as the endpoint's, at another address of this host.
+/// The diversion to the standby server, which listens on the endpoint's reserved port at another address of this host.
 const DETOUR: Detour = Detour { table: "berth-standby", port: PORT };
-/// How often to check whether the agent listens.
+/// The interval between checks that the agent is listening.
 const POLL: Duration = Duration::from_millis(500);
-/// AWS's SDKs retry on this status.
+/// The response when the standby server cannot serve a request. AWS SDKs retry on this status.
 const UNAVAILABLE: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "berth-agent is not running\n");
 
-/// Sends new connections for the endpoint to the standby, or to the agent again. Returns whether that worked.
+/// Diverts new connections for the task endpoint to the standby server if `is_on`, and otherwise back to the agent.
+/// Returns whether that succeeded.
 pub(crate) async fn switch(is_on: bool) -> bool {
     DETOUR.set(if is_on { &[(ADDRESS, STANDARD_PORT)] } else { &[] }).await
 }
 
-/// Stands by for the agent whose endpoint is recorded in `folder`, if that one has the standard port.
+/// Runs the standby server for the agent whose endpoint is recorded in `folder`, if that agent serves the standard
+/// port. Never returns.
 pub(crate) async fn run(folder: &Path) -> Infallible {
     if let Some(known) = recall(&folder.join(FILE)).filter(|known| known.port == PORT)
         && let Some(files) = TaskFiles::open(&known.instance_id)
         && let Ok(listen) = net::bind((PROXY, PORT).into())
     {
         let (routes, scope) = (router(Ids::new(&known.key_hex), files).into(), Shutdown::new());
-        // Without TLS, neither of them ends.
+        // Neither future completes, because the server has no TLS setup that could fail.
         let _ = tokio::join!(net::serve_as(Protocol::Http1, routes, listen, None, &scope), watch_agent());
     }
     std::future::pending().await
 }
 
-/// An agent that shuts down switches by itself. This is for one that crashes.
+/// Diverts connections to the standby server while the agent is not listening. This covers crashes: an agent that shuts
+/// down cleanly diverts them itself.
 async fn watch_agent() {
     let mut applied = None;
     loop {

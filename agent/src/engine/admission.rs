@@ -1,8 +1,7 @@
-//! Whether a task fits now, on what is really free.
+//! Admission control: checks whether a task fits into the resources that are actually free on the host.
 //!
-//! A controller places by what it knows; here is what is: a task that is on its way out holds its resources until its
-//! containers have ended, one by one. A task that does not fit yet waits, and nobody waits for it: whatever fits
-//! starts.
+//! The controller's view can lag behind, because a stopping task holds each container's resources until that container
+//! has exited. A task that does not fit yet waits, but does not block other tasks that fit.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use crate::task::{Standing, Task};
 // === impl Loop ===
 
 impl Loop {
-    /// Sets the resources of a task aside when they are free; otherwise it waits, but not for ever.
+    /// Reserves a task's resources if they are free. Otherwise the task waits, and fails after the admission timeout.
     pub(super) fn admit(&mut self, id: &str) {
         let Some(task) = self.tasks.get(id) else { return };
         if task.is_admitted() || task.is_stopping() || task.desired().definition.fault.is_some() {
@@ -50,15 +49,15 @@ impl Loop {
         }
     }
 
-    /// Something was released: whoever fits now starts.
+    /// Starts the waiting tasks that fit after resources were released.
     pub(super) fn admit_waiting(&mut self) {
         for id in self.waiting.clone() {
             self.advance(&id);
         }
     }
 
-    /// Ports that are not to be chosen for a container which is about to be made: those that tasks hold, those that tasks
-    /// still wait for, and those that no task may have. Nothing, when none is to be chosen.
+    /// Returns the host ports to avoid when allocating a port range for a new container: ports that tasks hold or wait
+    /// for, and reserved ports. The result is empty if no action in `begin` allocates a range.
     pub(super) fn taken_ports(&self, id: &str, begin: &[(usize, Action)]) -> Arc<Requirements> {
         let chooses = |(at, action): &(usize, Action)| {
             let task = self.tasks.get(id);
@@ -81,8 +80,8 @@ impl Loop {
         Arc::new(taken)
     }
 
-    /// A task that must exit before this one may start. The controllers wait for it too, unless their state was restored from
-    /// a backup that does not have it.
+    /// Returns the id of an orphan task that must exit before `task`, which has volumes or needs a lease, may start.
+    /// The controllers normally enforce this too, but not after they were restored from a backup that lacks the orphan.
     fn predecessor(&self, task: &Task) -> Option<&str> {
         let new = task.desired();
         if new.volumes.is_empty() && !new.is_fenced {

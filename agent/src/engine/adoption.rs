@@ -1,7 +1,8 @@
-//! What an agent finds when it starts: tasks it knew, and containers with its label.
+//! Rebuilds the agent's tasks at startup, from the ledger and the containers that have this instance's label.
 //!
-//! Nothing is started or stopped here. A task on the manifest goes on from where its containers are. Containers that run
-//! and belong to no task on the manifest become orphans. Dead ones of unknown tasks are left to the cleanup.
+//! Nothing is started or stopped here. A task on the manifest resumes from the current state of its containers. Running
+//! containers whose task is not on the manifest become orphans. Stopped containers of unknown tasks are left for
+//! cleanup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use crate::manifest::{BuiltinImages, DesiredTask, Set};
 use crate::runtime::{self, Runtime, Status, label};
 use crate::task::{Standing, Task};
 
-/// Containers that are inspected at a time.
+/// The maximum number of concurrent container inspections.
 const INSPECTIONS: usize = 16;
 
-/// The tasks of an agent that comes back.
+/// Rebuilds the tasks of a restarted agent from its manifest, its stored reports and the containers that it found.
 pub(super) fn adopt(
     set: &Set,
     reports: &[wire::TaskReport],
@@ -50,7 +51,7 @@ pub(super) fn adopt(
     tasks.collect()
 }
 
-/// A task that no manifest tells of, from what its containers and its report do.
+/// Reconstructs a task that is not on the manifest from its containers' labels and its last report.
 pub(super) fn recollect(
     id: &str,
     report: Option<&wire::TaskReport>,
@@ -83,7 +84,7 @@ pub(super) fn recollect(
     }
 }
 
-/// Every container of this instance, in full.
+/// Lists and inspects every container of this instance.
 async fn look(runtime: &dyn Runtime) -> Result<Vec<runtime::Container>, runtime::Error> {
     let listed = runtime.list().await?;
     let inspections =
@@ -95,7 +96,8 @@ async fn look(runtime: &dyn Runtime) -> Result<Vec<runtime::Container>, runtime:
 // === impl Loop ===
 
 impl Loop {
-    /// Looks until the runtime answers: what runs has to be known before anything is said or done.
+    /// Builds the engine's state from the existing containers. Retries until the runtime responds, because the agent
+    /// must know what is running before it reports or acts.
     pub(super) async fn adopt(options: Options, mut parts: Parts) -> Self {
         let mut backoff = retries(&parts.entropy);
         let found = loop {

@@ -1,4 +1,4 @@
-//! The way to talk to an engine.
+//! The public interface of the task engine: starting it, and sending it requests through a [`Handle`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,46 +13,47 @@ use crate::manifest::{DesiredTask, Set};
 use crate::runtime::image_name;
 use crate::task::{Container, Task};
 
-/// An engine that has adopted what it found and has not begun to act.
+/// A task engine that has adopted the existing containers, but whose loop has not started yet.
 pub struct Engine {
     state: Loop,
     mailbox: mpsc::Receiver<Message>,
 }
 
-/// Talks to an engine. When the engine has ended, nothing is answered.
+/// Sends requests to the task engine. After the engine has stopped, queries return empty results.
 #[derive(Clone)]
 pub struct Handle {
     mailbox: mpsc::Sender<Message>,
 }
 
-/// Where a container of a task is.
+/// The name and runtime id of one of a task's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// Its name in the task definition.
+    /// The container's name in the task definition.
     pub container: String,
-    /// The runtime's id.
+    /// The container's id in the container runtime.
     pub runtime_id: String,
 }
 
-/// A task as it is.
+/// A snapshot of a task's current state.
 #[derive(Clone, Debug)]
 pub struct Known {
-    /// What the controller sent.
+    /// The task as the controller's manifest describes it.
     pub desired: Arc<DesiredTask>,
-    /// Its containers, in the order of the task definition.
+    /// The task's containers, in the order of the task definition.
     pub containers: Vec<Container>,
-    /// What it says of itself.
+    /// The task's current status report.
     pub report: wire::TaskReport,
-    /// Everything has ended.
+    /// Whether the task and all its containers have stopped.
     pub is_finished: bool,
 }
 
-/// What belongs to tasks that have not ended.
+/// The tasks that have not finished and the images that they need, which cleanup must not remove.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Active {
-    /// Their ids.
+    /// The ids of the unfinished tasks.
     pub tasks: BTreeSet<String>,
-    /// The images of their containers, also of those that are not made yet: one may wait for hours for another.
+    /// The images of the tasks' containers. This includes containers that are not created yet, because one may wait
+    /// hours for a dependency.
     pub images: BTreeSet<String>,
 }
 
@@ -70,14 +71,15 @@ pub(super) enum Message {
 // === impl Engine ===
 
 impl Engine {
-    /// Adopts what an earlier run left. It waits for the runtime as long as it takes.
+    /// Creates the engine and adopts the containers of an earlier run. Waits indefinitely for the container runtime to
+    /// become available.
     pub async fn adopt(options: Options, parts: Parts) -> (Self, Handle) {
         let (sender, mailbox) = mpsc::channel(limits::MAILBOX);
         let state = Loop::adopt(options, parts).await;
         (Self { state, mailbox }, Handle { mailbox: sender })
     }
 
-    /// Begins to act, until the shutdown. Containers keep running after that.
+    /// Spawns the engine's loop, which runs until shutdown. Containers keep running after that.
     pub fn start(self, shutdown: &Shutdown) {
         let token = shutdown.token().clone();
         let run = async move { self.state.run(self.mailbox, token).await };
@@ -101,48 +103,49 @@ impl Known {
 // === impl Handle ===
 
 impl Handle {
-    /// Follows a desired set that is in the ledger.
+    /// Makes the engine reconcile its tasks with `set`, a manifest that is already stored in the ledger.
     pub async fn follow(&self, set: Arc<Set>) {
         self.send(Message::Follow(set)).await;
     }
 
-    /// Stops orphans that a controller says are to stop.
+    /// Stops the orphan tasks whose stop a controller has confirmed.
     pub async fn confirm(&self, confirmation: wire::StopConfirmation) {
         self.send(Message::Confirm(confirmation)).await;
     }
 
-    /// Notes which versions of which tasks a controller has.
+    /// Records that a controller has acknowledged these reports, given as task id and report version.
     pub async fn acknowledge(&self, reports: Vec<(String, u64)>) {
         self.send(Message::Acknowledge(reports)).await;
     }
 
-    /// Replaces the controllers' outdated records of these tasks, which have these report versions.
+    /// Reports these tasks again, to replace the controllers' outdated records. `versions` holds the controllers'
+    /// report version by task id.
     pub async fn supersede(&self, versions: BTreeMap<String, u64>) {
         self.send(Message::Supersede(versions)).await;
     }
 
-    /// Every task as it is.
+    /// Returns the current report of every task.
     pub async fn snapshot(&self) -> Vec<wire::TaskReport> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Snapshot(reply)).await;
         answer.await.unwrap_or_default()
     }
 
-    /// What the tasks have that have not ended; none when the engine has, for then nothing is known.
+    /// Returns the unfinished tasks and their images, or `None` if the engine has stopped and they are unknown.
     pub async fn active(&self) -> Option<Active> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Active(reply)).await;
         answer.await.ok()
     }
 
-    /// A task, if there is one with this id.
+    /// Returns a snapshot of the task with this id, if it exists.
     pub async fn task(&self, task_id: &str) -> Option<Known> {
         let (reply, answer) = oneshot::channel();
         self.send(Message::Task(task_id.to_owned(), reply)).await;
         answer.await.ok()?
     }
 
-    /// The containers of a task that exist: all of them, or the one with this name.
+    /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
     pub async fn locate(&self, task_id: &str, container: &str) -> Vec<Located> {
         let (reply, answer) = oneshot::channel();
         let (task_id, container) = (task_id.to_owned(), container.to_owned());
@@ -151,7 +154,7 @@ impl Handle {
     }
 
     async fn send(&self, message: Message) {
-        // It fails when the engine has ended, and then so does the process.
+        // Sending only fails if the engine has stopped, and then the process is exiting too.
         let _ = self.mailbox.send(message).await;
     }
 }
@@ -159,7 +162,7 @@ impl Handle {
 // === impl Loop ===
 
 impl Loop {
-    /// What must not be cleaned up.
+    /// Returns the tasks and images that cleanup must not remove.
     pub(super) fn active(&self) -> Active {
         let mut active = Active::default();
         for (id, task) in self.tasks.iter().filter(|(_, task)| !task.is_finished()) {
@@ -177,7 +180,7 @@ impl Loop {
         }
         active
     }
-    /// The containers of a task that exist: that of this name, or all of them.
+    /// Returns the task's existing container named `container`, or all its existing containers if the name is empty.
     pub(super) fn locate(&self, task_id: &str, container: &str) -> Vec<Located> {
         let Some(task) = self.tasks.get(task_id) else { return Vec::new() };
         let names = task.desired().definition.containers.iter().map(|definition| definition.name());

@@ -1,7 +1,8 @@
-//! What takes time: calls of the runtime and writes to the ledger, each a future that ends in an [`Answer`].
+//! The task engine's asynchronous operations: container runtime calls and ledger writes. Each is a future that resolves
+//! to an [`Answer`].
 //!
-//! A runtime that does not answer is asked again, with backoff, until the operation's own time is over; so a restart
-//! of Docker in the middle of a launch shows as a launch that took longer.
+//! Calls to an unavailable runtime are retried with backoff until the operation times out, so a Docker restart during a
+//! launch only delays the launch.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -48,9 +49,9 @@ mod listening;
 pub(super) use launch::has_port_ranges;
 use launch::{Needs, Ports, Subject, host_bindings};
 
-/// Containers that are inspected at a time.
+/// The maximum number of concurrent container inspections.
 const INSPECTIONS: usize = 16;
-/// How an operation ended.
+/// The result of an operation, which is returned to the engine's loop.
 pub(super) enum Answer {
     Pulled {
         id: String,
@@ -63,9 +64,9 @@ pub(super) enum Answer {
         at: usize,
         bindings: Vec<ecs::NetworkBinding>,
     },
-    /// Somebody listens at the ports of a task to which others are led.
+    /// The task with this id listens on all its service ports, or the wait for that timed out.
     Listening(String),
-    /// The container is gone again: somebody else has ports that were chosen for it.
+    /// The container was removed again, because the host ports allocated for it were already in use.
     PortsLost {
         id: String,
         at: usize,
@@ -89,27 +90,28 @@ pub(super) enum Answer {
     Resynced(Vec<(String, Option<runtime::Container>)>),
     Recorded(Vec<Arc<wire::TaskReport>>, Result<(), ledger::Error>),
     Forgotten(Result<(), ledger::Error>),
-    /// A task has no namespaces any more, and no address.
+    /// The pause container and IP address of the task with this id were released.
     Released(String),
 }
 
-/// A container that is there.
+/// The result of creating a container.
 pub(super) struct Created {
     pub(super) id: String,
     pub(super) at: usize,
     pub(super) runtime_id: String,
-    /// Its task's address, when that has one of its own.
+    /// The task's IP address, in the `awsvpc` network mode.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) permit: Option<OwnedSemaphorePermit>,
 }
 
-/// A list of containers, and those that were believed to run when it was asked for.
+/// The containers that the runtime listed, and the ids of those that the engine considered running when it requested
+/// the list.
 pub(super) struct Listing {
     pub(super) believed: Vec<String>,
     pub(super) listed: Vec<Listed>,
 }
 
-/// Begins operations.
+/// Starts the engine's operations, and holds the dependencies that they share.
 pub(super) struct Operator {
     runtime: Arc<dyn Runtime>,
     images: Arc<Images>,
@@ -135,7 +137,7 @@ pub(super) struct Operator {
     stops: Arc<Semaphore>,
 }
 
-/// Makes reports durable.
+/// Returns an operation that writes task reports to the ledger.
 pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -> BoxFuture<'static, Answer> {
     async move {
         let result = ledger.record(reports.clone()).await;
@@ -144,7 +146,7 @@ pub(super) fn record(ledger: Arc<Ledger>, reports: Vec<Arc<wire::TaskReport>>) -
     .boxed()
 }
 
-/// Forgets a task.
+/// Returns an operation that removes a task from the ledger.
 pub(super) fn forget(ledger: Arc<Ledger>, id: String) -> BoxFuture<'static, Answer> {
     async move { Answer::Forgotten(ledger.forget(vec![id]).await) }.boxed()
 }
@@ -191,8 +193,8 @@ impl Operator {
         &self.pauses
     }
 
-    /// Takes away what holds the namespaces of a task, however often it takes, and with it its address; none when there is
-    /// nothing, or it is on its way out.
+    /// Returns an operation that removes a task's pause container, retrying until it succeeds, and releases the task's
+    /// IP address. Returns `None` if the task has no pause container or its removal has already begun.
     pub(super) fn release(self: &Arc<Self>, id: &str) -> Option<BoxFuture<'static, Answer>> {
         self.simulated_network.iter().for_each(|network| network.leave(id));
         if !self.pauses.begin_release(id) {
@@ -213,14 +215,15 @@ impl Operator {
         )
     }
 
-    /// A container writes no more.
+    /// Notifies the log shipper that a container has exited and will write no more output.
     pub(super) fn note_end(&self, runtime_id: &str) {
         if let Some(logs) = &self.logs {
             logs.ended(runtime_id);
         }
     }
 
-    /// The operation that carries out an action; none when there is nothing to carry out.
+    /// Returns the operation that performs `action` on the task's container at index `at`, or `None` if there is
+    /// nothing to do.
     pub(super) fn begin(
         self: &Arc<Self>,
         task: &Task,
@@ -233,7 +236,7 @@ impl Operator {
         let container = task.containers().get(at)?;
         let id = task.desired().id.clone();
         let span = span_of(action, &id, definition.name());
-        // A trace of the call that asked for the task ends with its containers running.
+        // Continue the trace of the API call that started the task, so that it covers the launch of its containers.
         telemetry::set_parent(&span, &task.desired().traceparent);
         let subject = Subject { operator: self.clone(), id, at, span: span.clone() };
         let operation = match action {
@@ -282,7 +285,8 @@ impl Operator {
                 subject.start(task.desired().clone(), runtime_id, ports, log, permit).boxed()
             }
             Action::Stop => {
-                // What is known of an orphan may be no more than its name: its container knows its own timeout.
+                // An orphan's definition may be a placeholder, so use the stop timeout that is set on its container
+                // instead.
                 let is_known = definition.stop_timeout.is_some() || task.standing() == Standing::Wanted;
                 let timeout = is_known.then(|| hooks::stop_timeout(definition, self.stop_timeout));
                 self.clone().stop(container.runtime_id.clone()?, timeout).boxed()
@@ -292,7 +296,8 @@ impl Operator {
         Some(operation.instrument(span).boxed())
     }
 
-    /// How a container that SIGKILL ended came to its end: only the runtime knows whether it was for its memory.
+    /// Returns an operation that inspects a container killed by SIGKILL, because only the runtime knows whether it ran
+    /// out of memory.
     pub(super) fn inspect_kill(
         self: &Arc<Self>,
         runtime_id: String,
@@ -308,7 +313,7 @@ impl Operator {
                     || operator.ran_out_of_memory(&ended.labels).await
                     || operator.runtime.reports_out_of_memory(&runtime_id, at_ms).await;
             }
-            // It may be gone already: then the event is all that will ever be known.
+            // If the container was already removed, the exit event is the only information left.
             let mut exit =
                 ended.map_or_else(|| Exit::with_code(KILLED, at_ms), |found| Exit::of(&found, at_ms));
             exit.last_log_lines = last_words::read(&*operator.runtime, &runtime_id).await;
@@ -317,7 +322,7 @@ impl Operator {
         .boxed()
     }
 
-    /// Whether the sandbox that a container with these labels was in used more memory than its task may.
+    /// Returns whether the sandbox of the container with these labels exceeded its task's memory limit.
     async fn ran_out_of_memory(&self, labels: &BTreeMap<String, String>) -> bool {
         let Some(sandbox) = labels.get(label::TASK).and_then(|task| self.pauses.sandbox(task)) else {
             return false;
@@ -326,7 +331,7 @@ impl Operator {
         found.is_some_and(|found| found.out_of_memory)
     }
 
-    /// What a container wrote before it ended in a way that somebody will want to understand.
+    /// Returns an operation that adds a container's last log lines to `exit`, to help diagnose an unexpected failure.
     pub(super) fn read_last_words(
         self: &Arc<Self>,
         runtime_id: String,
@@ -362,7 +367,7 @@ impl Operator {
                 let operator = operator.clone();
                 async move {
                     let found = operator.patiently(|| operator.runtime.inspect(&runtime_id)).await;
-                    // Not knowing is not the same as not being there.
+                    // Skip a container whose inspection failed, instead of treating it as missing.
                     found.ok().map(|found| (runtime_id, found))
                 }
             };
@@ -376,7 +381,7 @@ impl Operator {
         self.clone().stop(runtime_id, None).boxed()
     }
 
-    /// Stops a container, however often it takes: the resources of one that runs on are not free.
+    /// Stops a container, retrying indefinitely, because its resources are not free while it runs.
     async fn stop(self: Arc<Self>, runtime_id: String, timeout: Option<Duration>) -> Answer {
         let _permit = self.stops.acquire().await;
         if let Some(logs) = &self.logs {
@@ -404,7 +409,7 @@ impl Operator {
         }
     }
 
-    /// Repeats a call until the runtime answers it.
+    /// Retries `call` with backoff for as long as the container runtime is unavailable.
     async fn patiently<T, F>(&self, call: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -418,7 +423,8 @@ impl Operator {
         }
     }
 
-    /// Repeats a call until the runtime answers it or its time is over; the error is ECS's text.
+    /// Retries `call` while the container runtime is unavailable, up to the timeout of `kind`. Errors are worded as in
+    /// ECS.
     async fn within<T, F>(&self, kind: &Kind, call: impl Fn() -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, Error>>,
@@ -445,7 +451,7 @@ fn span_of(action: Action, task: &str, container: &str) -> tracing::Span {
     }
 }
 
-/// How an operation is spoken of when it fails.
+/// The timeout of a type of operation, and the words that its ECS error messages use.
 struct Kind {
     error_name: &'static str,
     status: &'static str,
@@ -463,7 +469,7 @@ const NETWORK: Kind =
 const VOLUME: Kind =
     Kind { error_name: "CannotCreateVolumeError", status: "created", limit: limits::CREATE_TIMEOUT };
 
-/// A duration as the ECS agent writes it, such as `4m0s`.
+/// Formats a duration as the ECS agent does, such as `4m0s`.
 fn go_duration(duration: Duration) -> String {
     let (minutes, seconds) = (duration.as_secs() / 60, duration.as_secs() % 60);
     match (minutes / 60, minutes % 60) {

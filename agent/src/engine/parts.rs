@@ -1,4 +1,4 @@
-//! What an engine is configured with and built from.
+//! The settings and dependencies of the task engine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,61 +24,59 @@ use crate::task::hooks::image::Images;
 use crate::task_files::TaskFiles;
 use crate::volume::registry::Registry;
 
-/// How an engine behaves.
+/// The settings of the task engine.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What the instance offers to tasks.
+    /// The resources that the instance offers to tasks.
     pub capacity: Capacity,
-    /// Between SIGTERM and SIGKILL when the task definition does not say.
+    /// The time between SIGTERM and SIGKILL, unless the task definition sets `stopTimeout`.
     pub stop_timeout: Duration,
-    /// What the runtime keeps of the log of a container in blocking mode.
+    /// The size of the log buffer that the container runtime retains for each container in blocking log mode.
     pub log_spool_bytes: u64,
-    /// Where the file systems of the network are.
+    /// The NFS export for each EFS file system id.
     pub file_systems: FileSystems,
-    /// Containers that are created and started at a time.
+    /// The maximum number of containers that are created and started concurrently.
     pub launch_concurrency: usize,
-    /// How long a task waits for resources that others still hold.
+    /// How long a task waits for other tasks to release the resources that it needs.
     pub admission_timeout: Duration,
-    /// How often everything is compared with the runtime; never, when the runtime cannot miss an event.
+    /// The interval between full comparisons of the engine's state with the container runtime. `None` for a runtime
+    /// that cannot miss events.
     pub resync_period: Option<Duration>,
 }
 
-/// What an engine works with.
+/// The dependencies of the task engine.
 pub struct Parts {
-    /// What runs the containers.
     pub runtime: Arc<dyn Runtime>,
-    /// What is remembered.
+    /// The agent's durable record of its manifest and task reports.
     pub ledger: Arc<Ledger>,
-    /// What is remembered of tasks.
+    /// The task reports that the previous run stored in the ledger.
     pub reports: Vec<wire::TaskReport>,
-    /// What brings images.
+    /// Pulls images.
     pub images: Arc<Images>,
-    /// What containers may ask, where that is possible.
+    /// The task metadata and credentials endpoint, if this host has one.
     pub endpoint: Option<Arc<Endpoint>>,
-    /// Where files for containers are, where that is possible.
+    /// The files that are mounted into containers, if this host can provide them.
     pub files: Option<Arc<TaskFiles>>,
-    /// What holds the namespaces that containers of a task share.
+    /// The pause containers, which hold the namespaces that a task's containers share.
     pub pauses: Arc<Pauses>,
     /// This host's copies of persistent volumes.
     pub volumes: Registry,
-    /// The lease that fenced tasks need.
+    /// The host's lease from the controllers, without which fenced tasks must not run.
     pub lease: Arc<Lease>,
-    /// What gives tasks addresses of their own, where that is possible.
+    /// The network that gives `awsvpc` tasks their IP addresses, if this host supports it.
     pub network: Option<Arc<Network>>,
-    /// What replaces the task network and the resolver on a simulated instance.
+    /// The stand-in for the task network and the DNS resolver on a simulated instance.
     pub simulated_network: Option<Arc<SimulatedNetwork>>,
-    /// What answers tasks that ask for names, where that is possible.
+    /// The DNS resolver for tasks, if this host has one.
     pub names: Option<Arc<Names>>,
-    /// Who is asked on behalf of tasks.
+    /// The controller connection for calls on behalf of tasks.
     pub controllers: Arc<Controllers>,
-    /// Who sends what containers write, where that is possible.
+    /// Ships container output, if log shipping is enabled.
     pub logs: Option<Arc<Logs>>,
-    /// Where reports go.
+    /// The queue of reports to send to the controller.
     pub outbox: Arc<Outbox>,
-    /// The present.
     pub clock: Clock,
-    /// Jitter of retries.
+    /// The source of randomness for retry jitter.
     pub entropy: Entropy,
-    /// What is counted.
     pub metrics: Arc<Metrics>,
 }

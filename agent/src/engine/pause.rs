@@ -1,5 +1,5 @@
-//! Pause containers, as far as the engine has a part in them: they are taken away once their tasks have ended, and their
-//! addresses with them; and tasks end when their pause containers do.
+//! The task engine's handling of pause containers. A pause container and its IP address are released when its task
+//! ends, and a task is stopped if its pause container exits.
 
 use super::Loop;
 use crate::runtime::{self, Status};
@@ -8,8 +8,8 @@ use crate::task::Task;
 // === impl Loop ===
 
 impl Loop {
-    /// Takes over the pause containers that were found, and tells tasks the addresses that they have. Those of tasks that are
-    /// not there any more go.
+    /// Adopts the pause containers that were found at startup, and restores their tasks' IP addresses. Removes the
+    /// pause containers of finished and unknown tasks.
     pub(super) fn adopt_pauses(&mut self, found: &[runtime::Container]) {
         let (pauses, network) = (self.operator.pauses().clone(), self.operator.network().cloned());
         pauses.adopt(found);
@@ -29,8 +29,8 @@ impl Loop {
         }
     }
 
-    /// Takes away what holds the namespaces of a task that has ended, if something does. One that is forgotten has ended, too:
-    /// it may have got its address late.
+    /// Releases the pause container of a finished task, if it has one. An unknown task counts as finished, because a
+    /// task can get its IP address after it was forgotten.
     pub(super) fn leave_namespaces(&mut self, id: &str) {
         if self.tasks.get(id).is_some_and(|task| !task.is_finished()) {
             return;
@@ -41,16 +41,16 @@ impl Loop {
         }
     }
 
-    /// Whether this container holds the namespaces of a task that is to stay.
+    /// Returns whether this container is the pause container or sandbox of a task, and is not being removed.
     pub(super) fn is_pause(&self, runtime_id: &str) -> bool {
         self.operator.pauses().task_of(runtime_id).is_some()
     }
 
-    /// The container that holds a task's namespaces ended.
+    /// Stops the task whose pause container has exited.
     pub(super) fn lose_pause(&mut self, runtime_id: &str) {
         let pauses = self.operator.pauses().clone();
         if let Some(id) = pauses.task_of(runtime_id) {
-            // The containers in a sandbox end with it, each with a reason of its own.
+            // When a sandbox exits, its containers exit too, and each reports its own reason.
             if pauses.sandbox(&id).as_deref() == Some(runtime_id) {
                 return;
             }
@@ -60,7 +60,7 @@ impl Loop {
         }
     }
 
-    /// What became of a container that should hold namespaces.
+    /// Stops a task if a resync found that its pause container is missing or not running.
     pub(super) fn compare_pause(&mut self, runtime_id: &str, found: Option<&runtime::Container>) {
         if found.is_none_or(|found| found.status != Status::Running) {
             self.lose_pause(runtime_id);

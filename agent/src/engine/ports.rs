@@ -1,11 +1,11 @@
-//! Ports to which others are led by name.
+//! Starts the wait for a task to listen on its service ports, to which other tasks connect by name.
 
 use super::Loop;
 
 // === impl Loop ===
 
 impl Loop {
-    /// Has it looked whether somebody listens there, once the task has got so far.
+    /// Starts waiting for the task to listen on its service ports, once its containers are up.
     pub(super) fn await_ports(&mut self, id: &str) {
         let Some(task) = self.tasks.get_mut(id) else { return };
         if task.begins_to_wait() {

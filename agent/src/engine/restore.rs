@@ -1,6 +1,7 @@
-//! Tasks on which this host and the controllers disagree, as after the restore of an older backup.
+//! Reconciles tasks on which this host and the controllers disagree, for example after an older backup was restored.
 //!
-//! A task runs once. One that has ended and was forgotten here is reported as stopped, not started again.
+//! A task runs only once. If the manifest lists a task that has already ended and was removed from the ledger, the task
+//! is reported as stopped and is not started again.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::task::{Standing, Task};
 // === impl Loop ===
 
 impl Loop {
-    /// Reports these tasks again, with versions above those that the controllers have.
+    /// Reports the tasks in `versions` again, with higher report versions than the controllers have.
     pub(super) fn supersede(&mut self, mut versions: BTreeMap<String, u64>) {
         versions.retain(|id, version| {
             let Some(task) = self.tasks.get_mut(id) else { return true };
@@ -21,7 +22,7 @@ impl Loop {
         self.stale_reports = versions;
     }
 
-    /// Ends a task that was just added if this host has reported on it before.
+    /// Marks a newly added task as stopped if this host has already run it and then forgotten it.
     pub(super) fn end_if_forgotten(&mut self, id: &str) {
         if let Some(version) = self.stale_reports.remove(id) {
             tracing::info!(task = id, "the manifest lists a task that has already stopped on this host");
@@ -29,13 +30,15 @@ impl Loop {
         }
     }
 
-    /// Orphans go on until a controller confirms, for this very generation, that they are to stop.
+    /// Asks the controller to confirm that the orphan tasks should stop. They keep running until it confirms that for
+    /// the current manifest generation.
     pub(super) fn offer_candidates(&mut self) {
         let orphans = self
             .tasks
             .values()
             .filter(|task| task.standing() == Standing::Orphan && !task.is_finished() && !task.is_stopping());
-        // A task that waits for resources may need what the orphans hold.
+        // Do not offer to keep orphaned service tasks while another task waits for resources, because it may need
+        // theirs.
         let services =
             orphans.clone().filter(|_| self.waiting.is_empty()).filter_map(stateless_service).collect();
         let orphans: Vec<_> = orphans.map(|task| task.desired().id.clone()).collect();
@@ -50,7 +53,7 @@ impl Loop {
     }
 }
 
-/// The id of a service's task that has no volumes, and `CLUSTER/SERVICE`.
+/// Returns the task's id and `CLUSTER/SERVICE` if it belongs to a service and has no volumes.
 fn stateless_service(task: &Task) -> Option<(String, String)> {
     let desired = task.desired();
     let name =

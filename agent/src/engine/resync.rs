@@ -1,8 +1,8 @@
-//! Comparing what is believed with what is, in case an event was missed.
+//! Compares the engine's state with the container runtime, in case an event was missed.
 //!
-//! One list of containers, and an inspection only where the list contradicts. A container that runs and that nobody
-//! knows becomes an orphan, as it would after a restart; one of a task that has ended is stopped, for its stop was
-//! wanted or decided already.
+//! A resync lists the containers once, and inspects only those that contradict the state or have a health check. An
+//! unknown running container becomes an orphan, as it would after a restart. A running container of a finished task is
+//! stopped, because that task's stop was already decided.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{Loop, adoption};
 use crate::runtime::{self, Status, label};
 use crate::task::{Standing, Task};
 
-/// Whether a comparison is under way.
+/// Tracks whether a resync is in progress, and whether another must follow it.
 #[derive(Debug, Default)]
 pub(super) struct State {
     is_under_way: bool,
@@ -102,7 +102,7 @@ impl Loop {
             .collect()
     }
 
-    /// Whether a container that runs is one that should.
+    /// Returns whether this container belongs to a known task, and is not recorded as stopped.
     fn is_expected(&self, runtime_id: &str) -> bool {
         let Some((id, at)) = self.by_runtime_id.get(runtime_id) else { return false };
         self.tasks.get(id).is_some_and(|task| !task.has_ended(*at))

@@ -1,4 +1,4 @@
-//! A whole agent over the scripted runtime, on paused time.
+//! Tests of the task engine with the simulated container runtime, on paused time.
 
 mod adoption;
 mod failure;

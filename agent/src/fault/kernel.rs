@@ -1,18 +1,18 @@
-//! The kernel's side of faults, asked and changed by its programs, in whichever network namespace this runs.
+//! Reads and changes the kernel's fault state in the current network namespace, by running `nft`, `tc` and `ip`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::rules::{IMPAIRED, Observed, QUEUES, Step, TABLES};
 use crate::program::run;
 
-/// What is there.
+/// Returns the nftables chains and queueing disciplines that injected faults have created.
 pub(super) async fn observe() -> Result<Observed, String> {
     let chains = chains(&run("nft", &["list", "chains", "inet"], "").await?);
     let queues = queues(&run("tc", &["qdisc", "show"], "").await?);
     Ok(Observed { chains, queues })
 }
 
-/// Makes changes, one after the other, until one fails.
+/// Applies the steps in order, stopping at the first failure.
 pub(super) async fn carry_out(steps: &[Step]) -> Result<(), String> {
     for step in steps {
         match step {
@@ -23,7 +23,7 @@ pub(super) async fn carry_out(steps: &[Step]) -> Result<(), String> {
     Ok(())
 }
 
-/// The interfaces over which the world is reached.
+/// Returns the interfaces that have a default route.
 pub(super) async fn default_interfaces() -> Result<Vec<String>, String> {
     let mut found = BTreeSet::new();
     for family in ["-4", "-6"] {
@@ -35,13 +35,14 @@ pub(super) async fn default_interfaces() -> Result<Vec<String>, String> {
     Ok(found.into_iter().collect())
 }
 
-/// `default via 10.0.0.1 dev eth0 proto static`; of several ways each has a line of its own.
+/// Extracts the interface names from routes such as `default via 10.0.0.1 dev eth0 proto static`. A multipath route has
+/// one line per next hop.
 fn interfaces(listing: &str) -> impl Iterator<Item = String> {
     let after_dev = |line: &str| line.split(' ').skip_while(|word| *word != "dev").nth(1).map(str::to_owned);
     listing.lines().filter_map(after_dev)
 }
 
-/// Our tables and their chains, of lines such as `table inet NAME {` and `chain NAME {`.
+/// Parses the fault tables and their chains from `nft` output lines such as `table inet NAME {` and `chain NAME {`.
 fn chains(listing: &str) -> BTreeMap<String, BTreeSet<String>> {
     let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut table = None;
@@ -60,7 +61,8 @@ fn chains(listing: &str) -> BTreeMap<String, BTreeSet<String>> {
     found
 }
 
-/// Interfaces with our queues, of lines such as `qdisc netem be18: dev eth0 parent be17:2 limit 1000`.
+/// Parses `tc` output lines such as `qdisc netem be18: dev eth0 parent be17:2 limit 1000`. Returns each interface that
+/// has a fault's qdiscs, and whether the netem qdisc is among them.
 fn queues(listing: &str) -> BTreeMap<String, bool> {
     let mut found = BTreeMap::new();
     for line in listing.lines() {

@@ -1,4 +1,5 @@
-//! What a container asks for, in the words of ECS: a request becomes an order, or a refusal. Pure.
+//! Parses and validates a container's fault injection request into an [`Order`], with the error messages of ECS. Does
+//! no I/O.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,7 +8,7 @@ use serde::Deserialize;
 
 use crate::limits::{FAULT_DELAY_MS, FAULT_SOURCES};
 
-/// What is to be done.
+/// A validated request to start, stop or check a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Start(Fault),
@@ -15,44 +16,44 @@ pub(crate) enum Order {
     Status(Subject),
 }
 
-/// A fault with everything that makes it up.
+/// A network fault with all its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Packets to a port vanish.
+    /// Drops packets to a port, except those exchanged with the `spared` addresses.
     BlackholePort { port: Port, spared: Vec<Source> },
-    /// Packets to some are late, or lost.
+    /// Delays or drops packets to certain destinations.
     Impairment(Impairment),
 }
 
-/// What is done to packets that leave.
+/// A latency or packet loss fault, which affects outgoing packets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Impairment {
     pub(super) effect: Effect,
-    /// To whom.
+    /// The destinations whose packets are affected.
     pub(super) sources: Vec<Source>,
-    /// To whom not, whatever the sources say.
+    /// The destinations that are exempt, even if they are in `sources`.
     pub(super) spared: Vec<Source>,
-    /// Of a hundred connections so many.
+    /// The percentage of connections that are affected.
     pub(super) flows_percent: u8,
 }
 
-/// See [`Impairment`].
+/// The effect that an [`Impairment`] has on packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     Latency { delay_ms: u64, jitter_ms: u64 },
     PacketLoss { percent: u8 },
 }
 
-/// By what a fault is known, once it runs.
+/// Identifies a running fault in stop and status requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// There is one for each port.
+    /// A blackhole fault. Each port has a separate one.
     Port(Port),
     Latency,
     PacketLoss,
 }
 
-/// A port, as a blackhole has it.
+/// The direction, protocol and port number that a blackhole fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Port {
     pub(super) traffic: Traffic,
@@ -61,21 +62,21 @@ pub(crate) struct Port {
     pub(super) number: u16,
 }
 
-/// Which way packets go, seen from the task.
+/// The direction of packets, from the task's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Ingress,
     Egress,
 }
 
-/// Addresses that a fault is about. ECS calls them sources whichever way packets go.
+/// An IP address or CIDR block that a fault applies to. ECS calls it a source in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     address: IpAddr,
     prefix: u8,
 }
 
-/// What ECS calls the kinds of faults, as they stand in the path.
+/// The names of the fault types in the request paths of ECS.
 const BLACKHOLE_PORT: &str = "network-blackhole-port";
 const LATENCY: &str = "network-latency";
 const PACKET_LOSS: &str = "network-packet-loss";
@@ -115,7 +116,7 @@ struct Affected {
     flows_percent: Option<i64>,
 }
 
-/// What the request is called in answers and logs; none for a path that there is not.
+/// Returns the request's name for responses and logs, or `None` if `kind` and `step` are not a valid path.
 pub(crate) fn title(kind: &str, step: &str) -> Option<String> {
     let step = match step {
         "start" | "stop" => step,
@@ -125,7 +126,7 @@ pub(crate) fn title(kind: &str, step: &str) -> Option<String> {
     [BLACKHOLE_PORT, LATENCY, PACKET_LOSS].contains(&kind).then(|| format!("{step} {kind}"))
 }
 
-/// What a request comes to. `kind` and `step` are those of a path that has a [`title`].
+/// Parses a fault request. `kind` and `step` must be path segments that [`title`] accepts.
 pub(crate) fn parse(kind: &str, step: &str, body: &[u8]) -> Result<Order, String> {
     let subject = match kind {
         BLACKHOLE_PORT => {
@@ -135,7 +136,7 @@ pub(crate) fn parse(kind: &str, step: &str, body: &[u8]) -> Result<Order, String
             }
             Subject::Port(port)
         }
-        // Nobody looks at what else is sent with a question about these, as in ECS.
+        // As in ECS, the body of a stop or status request for latency or packet loss is ignored.
         _ if step != "start" => {
             if kind == LATENCY {
                 Subject::Latency
@@ -201,7 +202,7 @@ fn impairment(effect: Effect, affected: &Affected) -> Result<Fault, String> {
     let spared = sources(affected.sources_to_filter.as_deref(), "SourcesToFilter")?;
     let flows_percent = match affected.flows_percent {
         None => 100,
-        // ECS writes this one small.
+        // ECS spells this parameter with a lower-case initial in the error message.
         Some(asked) => percent(asked).ok_or_else(|| invalid(asked, "flowsPercent"))?,
     };
     Ok(Fault::Impairment(Impairment { effect, sources: named, spared, flows_percent }))
@@ -230,7 +231,7 @@ fn invalid(value: impl fmt::Display, name: &str) -> String {
 // === impl Fault ===
 
 impl Fault {
-    /// By what it is known.
+    /// Returns the identifier by which this fault is stopped or checked.
     pub(super) fn subject(&self) -> Subject {
         match self {
             Self::BlackholePort { port, .. } => Subject::Port(*port),
@@ -245,12 +246,12 @@ impl Fault {
 // === impl Source ===
 
 impl Source {
-    /// One address.
+    /// Returns a source that matches exactly one address.
     pub(super) fn of(address: IpAddr) -> Self {
         Self { address, prefix: longest(address) }
     }
 
-    /// An address, or a block of them.
+    /// Parses an IP address or a CIDR block.
     fn parse(text: &str) -> Option<Self> {
         let Some((address, prefix)) = text.split_once('/') else { return text.parse().ok().map(Self::of) };
         let address = address.parse().ok()?;
@@ -259,7 +260,7 @@ impl Source {
         Some(Self { address, prefix })
     }
 
-    /// What the rules of the kernel call its family.
+    /// Returns the nftables name of the address family.
     pub(super) fn family(&self) -> &'static str {
         if self.address.is_ipv4() { "ip" } else { "ip6" }
     }

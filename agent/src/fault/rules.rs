@@ -1,15 +1,16 @@
-//! Faults as the kernel has them. Pure: what is there and what is asked for become steps.
+//! Plans the nftables and `tc` changes that start and stop faults, from the observed kernel state and the request. Does
+//! no I/O.
 //!
 //! ```text
-//!  blackhole:      rule of nftables ► drop
-//!  latency, loss:  rule of nftables ► class 2 of the interface's queue ► netem
+//!  blackhole:      nftables rule ► drop
+//!  latency, loss:  nftables rule ► class 2 of the interface's qdisc ► netem
 //! ```
 //!
-//! A rule says which packets are meant, and the queue what becomes of them. Loss is no rule's `drop`: the kernel tells a sender
-//! what it dropped itself, which sends it again at once and slows down for nothing.
+//! A rule selects the packets, and netem delays or drops them. Packet loss does not use an nftables `drop`, because the
+//! kernel reports such drops to the local sender, which then retransmits at once and does not slow down.
 //!
-//! Each fault is a chain, named after it, in the table of the task that wanted it: the kernel's tables are all that is
-//! remembered of faults. A chain is there before its queue and after it.
+//! Each fault is a chain, named after the fault, in the table of the task that requested it. These tables are the only
+//! record of faults. A chain is created before its qdisc and removed after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -18,52 +19,53 @@ use std::net::{Ipv4Addr, SocketAddr};
 use super::request::{Effect, Fault, Impairment, Port, Source, Subject, Traffic};
 use crate::limits::FAULT_QUEUE;
 
-/// What the names of all tables begin with.
+/// The name prefix of all nftables tables for faults.
 pub(super) const TABLES: &str = "berth-fault-";
-/// The queues of an interface with an impairment, and the one of them in which packets are late or lost.
+/// The `tc` handles of an impaired interface's root qdisc, and of its child netem qdisc, which delays or drops packets.
 pub(super) const QUEUES: &str = "be17:";
 pub(super) const IMPAIRED: &str = "be18:";
 
 const TRIAL: Port = Port { traffic: Traffic::Egress, protocol: "tcp", number: 80 };
-/// The blackhole of [`trial`].
+/// The blackhole fault that [`trial`] injects.
 pub(super) const TRIAL_PORT: Subject = Subject::Port(TRIAL);
 
-/// Containers ask it for the end of their faults.
+/// The task endpoint's address. Faults never affect it, so that containers can still request to stop them.
 const ENDPOINT: Ipv4Addr = crate::endpoint::ADDRESS;
 
-/// What is there of faults in one network namespace.
+/// The fault state that the kernel holds in one network namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Observed {
-    /// Chains by their tables.
+    /// The chain names in each fault table, by table name.
     pub(super) chains: BTreeMap<String, BTreeSet<String>>,
-    /// Interfaces with queues of ours, and whether packets are late or lost in them.
+    /// The interfaces that have a fault's qdiscs, and whether each has the netem qdisc that delays or drops packets.
     pub(super) queues: BTreeMap<String, bool>,
 }
 
-/// Where a fault is to be.
+/// The table and interfaces on which a fault is installed, and the controllers that it must not affect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Site {
-    /// The table of the task that wants it.
+    /// The nftables table of the task that requested the fault.
     pub(super) table: String,
-    /// Over which the world is reached.
+    /// The interfaces that carry the task's outgoing traffic.
     pub(super) interfaces: Vec<String>,
-    /// Whom the agent talks to from there: who ends a task has to reach its host.
+    /// The controller addresses to exempt from the fault, so that the task can still be stopped through its host's
+    /// agent.
     pub(super) controllers: Vec<SocketAddr>,
 }
 
-/// A change of the kernel.
+/// A change to the kernel's network configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// For `nft`, all or nothing.
+    /// An `nft` script, which is applied atomically.
     Rules(String),
-    /// For `tc`.
+    /// A `tc` batch script.
     Queues(String),
 }
 
 // === impl Observed ===
 
 impl Observed {
-    /// Whether a fault runs, whoever wanted it.
+    /// Returns whether the fault is running, regardless of which task requested it.
     pub(super) fn runs(&self, subject: Subject) -> bool {
         let has_chain = self.chains.values().any(|chains| chains.contains(&chain(subject)));
         let is_impaired = self.queues.values().any(|is_impaired| *is_impaired);
@@ -71,14 +73,14 @@ impl Observed {
     }
 }
 
-/// The steps that begin a fault which does not run.
+/// Returns the steps that start a fault which is not running yet.
 pub(super) fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Vec<Step> {
     let (table, name) = (&site.table, chain(fault.subject()));
     let with = |rules| Step::Rules(format!("table inet {table} {{\n\tchain {name} {{\n{rules}\t}}\n}}\n"));
     match fault {
         Fault::BlackholePort { port, spared } => vec![with(blackhole(*port, spared, site))],
         Fault::Impairment(impairment) => {
-            // What an attempt left that came to nothing.
+            // First remove any leftovers of a failed earlier attempt.
             let mut steps = end_impairments(observed);
             steps.push(with(impaired(impairment, site)));
             steps.push(Step::Queues(queues(impairment.effect, &site.interfaces)));
@@ -87,7 +89,8 @@ pub(super) fn begin(fault: &Fault, site: &Site, observed: &Observed) -> Vec<Step
     }
 }
 
-/// What a host does that is asked whether it can: everything, to its own `lo`.
+/// Returns the steps that test whether a host supports faults: a blackhole and a latency fault on the loopback
+/// interface.
 pub(super) fn trial() -> Vec<Step> {
     let (table, interfaces) = (format!("{TABLES}trial"), vec!["lo".to_owned()]);
     let site = Site { table, interfaces, controllers: Vec::new() };
@@ -104,18 +107,18 @@ pub(super) fn trial() -> Vec<Step> {
     steps
 }
 
-/// The steps that end a fault, also one of which only a part is there.
+/// Returns the steps that stop a fault, even one that is only partly installed.
 pub(super) fn end(subject: Subject, observed: &Observed) -> Vec<Step> {
     match subject {
         Subject::Port(_) => end_chains(&[chain(subject)], observed),
-        // There is one of both at a time, and it may be the other.
+        // Only one of latency and packet loss runs at a time. Leave the other type running.
         Subject::Latency if observed.runs(Subject::PacketLoss) => Vec::new(),
         Subject::PacketLoss if observed.runs(Subject::Latency) => Vec::new(),
         Subject::Latency | Subject::PacketLoss => end_impairments(observed),
     }
 }
 
-/// The steps that end the faults in tables which nobody wants any more.
+/// Returns the steps that remove the faults in every table for which `is_wanted` returns false.
 pub(super) fn sweep(observed: &Observed, is_wanted: impl Fn(&str) -> bool) -> Vec<Step> {
     let impairments = [Subject::Latency, Subject::PacketLoss].map(chain);
     let is_impaired = observed.chains.iter().any(|(table, chains)| {
@@ -190,7 +193,8 @@ fn impaired(impairment: &Impairment, site: &Site) -> String {
     rules
 }
 
-/// What is never touched: whom a task asks for the end of a fault, and who could end the task.
+/// Returns the start of a fault's chain. Its rules exempt the task endpoint and the controllers, so that the fault and
+/// the task can still be stopped.
 fn opening(hook: &str, site: &Site) -> String {
     let mut rules = String::new();
     line(&mut rules, format_args!("type filter hook {hook} priority filter; policy accept;"));
@@ -210,7 +214,8 @@ fn line(rules: &mut String, rule: std::fmt::Arguments<'_>) {
     writeln!(rules, "\t\t{rule}").expect("a string takes everything");
 }
 
-/// An interface's queue becomes two: what no rule is about goes through the first.
+/// Returns a `tc` script that gives each interface two bands. Packets that no rule selects use the first, and the
+/// second passes through netem.
 fn queues(effect: Effect, interfaces: &[String]) -> String {
     let effect = match effect {
         Effect::Latency { delay_ms, jitter_ms } => format!("delay {delay_ms}ms {jitter_ms}ms"),

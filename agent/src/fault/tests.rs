@@ -1,4 +1,5 @@
-//! Real rules in a network of their own. Latency and loss need netem, which not every kernel has.
+//! Tests that apply real fault rules in a temporary network namespace. Latency and packet loss need netem, which some
+//! kernels lack.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
@@ -18,7 +19,7 @@ async fn ask(kind: &str, step: &str, body: &str) -> Result<&'static str, Refusal
     carry_out(site("aa"), order).await
 }
 
-/// Whether who has the first address can connect to a port of the second.
+/// Returns whether a TCP connection from address `from` to `to:port` succeeds.
 async fn connects(from: [u8; 4], to: [u8; 4], port: u16) -> bool {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::from((from, 0))).unwrap();
@@ -31,7 +32,7 @@ async fn connects(from: [u8; 4], to: [u8; 4], port: u16) -> bool {
     }
 }
 
-/// Does the work in a network with nothing but `lo`, if this process may have one.
+/// Runs `work` in a new network namespace that has only a loopback interface. Skips it unless the process runs as root.
 async fn in_a_network<F: Future<Output = ()>>(work: impl FnOnce() -> F + Send + 'static) {
     if !rustix::process::geteuid().is_root() {
         assert!(std::env::var_os("CI").is_none(), "CI runs this as root");
@@ -81,7 +82,7 @@ async fn a_task_that_is_gone_leaves_no_fault_and_others_keep_theirs() {
         socket.set_read_timeout(Some(SOON)).unwrap();
         let port = socket.local_addr().unwrap().port();
         let arrives = || {
-            // Who sends into a hole is told so by its own kernel.
+            // Ignore the error: sending fails locally when an egress blackhole drops the packet.
             let _ = UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"x", ("127.0.0.1", port));
             socket.recv(&mut [0]).is_ok()
         };

@@ -1,4 +1,4 @@
-//! Configurations as the developer guide shows them for such tasks.
+//! Tests that generated FireLens configurations match the examples in the ECS developer guide.
 
 use super::*;
 

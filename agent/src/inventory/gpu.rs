@@ -1,18 +1,18 @@
-//! The NVIDIA GPUs of a host, as their driver lists them.
+//! Discovers a host's NVIDIA GPUs from the driver's files in `/proc`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Where the driver lists them, a folder each.
+/// The directory in which the NVIDIA driver has one subdirectory per GPU.
 pub(super) const FOLDER: &str = "/proc/driver/nvidia/gpus";
 
-/// The ids of the GPUs, sorted; none on a host without the driver.
+/// Returns the sorted UUIDs of the GPUs. The list is empty on a host without the NVIDIA driver.
 pub(super) fn ids(folder: &Path) -> Vec<String> {
     let ids = listed(folder);
     if !ids.iter().any(|id| is_hidden(id)) {
         return ids;
     }
-    // The driver knows them from when somebody first uses it.
+    // The driver only learns the UUIDs on first use, so run `nvidia-smi` to initialise it.
     let woken = Command::new("nvidia-smi").arg("-L").stdin(Stdio::null()).output();
     let ids: Vec<String> = listed(folder).into_iter().filter(|id| !is_hidden(id)).collect();
     tracing::info!(
@@ -23,7 +23,7 @@ pub(super) fn ids(folder: &Path) -> Vec<String> {
     ids
 }
 
-/// As the driver writes an id that it does not know yet: `GPU-????????-…`.
+/// Returns whether `id` is the driver's placeholder for a GPU that is not initialised yet: `GPU-????????-…`.
 fn is_hidden(id: &str) -> bool {
     id.contains('?')
 }

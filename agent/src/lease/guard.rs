@@ -1,6 +1,7 @@
-//! `berth-agent lease-guard FILE DOCKER_HOST INSTANCE`: stops fenced containers when the host's lease expires.
+//! `berth-agent lease-guard FILE DOCKER_HOST INSTANCE`: stops fenced containers (those of `atMostOne` services) when
+//! the host's lease expires.
 //!
-//! It holds a handle to the first process of each, so it can kill them even if the engine hangs.
+//! The guard holds a pidfd for each container's main process, so it can kill them even if Docker hangs.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,13 +23,15 @@ use crate::runtime::{self, Runtime, Status, label};
 /// The agent's first argument when it runs as the guard.
 pub const COMMAND: &str = "lease-guard";
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long the engine may take to list containers. With the period, it is well within the controllers' margin.
+/// The timeout for listing containers in Docker. Together with `PERIOD`, it is well within the controllers' safety
+/// margin after a lease expires.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The running fenced containers, by id, with their first process if it is on this machine.
+/// The running containers that need the lease, by runtime id, each with a pidfd of its main process if that is on this
+/// machine.
 type Fenced = BTreeMap<String, Option<OwnedFd>>;
 
-/// Runs until no fenced container is left or can still start.
+/// Runs the guard process until no container that needs the lease is running or can still start.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> io::Result<()> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let [file, host, instance] = &arguments[..] else {
@@ -73,7 +76,7 @@ async fn list(runtime: &dyn Runtime, fenced: &mut Fenced) -> Result<(), runtime:
     for container in running {
         fenced.entry(container.runtime_id).or_default();
     }
-    // Every time, because a restart policy gives a container a new process.
+    // Look up the process on every pass, because a restart policy gives a container a new process.
     for (id, process) in fenced {
         let pid = runtime.first_process(id).await?.and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         *process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
@@ -83,7 +86,8 @@ async fn list(runtime: &dyn Runtime, fenced: &mut Fenced) -> Result<(), runtime:
 
 async fn stop(runtime: &dyn Runtime, fenced: &Fenced) {
     let stops = fenced.keys().map(|id| runtime.stop(id, Some(STOP_TIMEOUT)));
-    // Whatever the engine answers, the processes are killed next. That fails for those that have exited.
+    // Whether or not Docker stops the containers, their processes are killed next. The kill fails harmlessly for those
+    // that have exited.
     let _ = timeout(STOP_TIMEOUT + PERIOD, join_all(stops)).await;
     for process in fenced.values().flatten() {
         let _ = pidfd_send_signal(process, Signal::KILL);

@@ -1,7 +1,7 @@
-//! The store of a real agent: sled, one tree a concern.
+//! The on-disk ledger store of a real agent: a sled database with one tree for each kind of record.
 //!
-//! sled's own flush does not survive a power loss, so every change is flushed and then the `db` file is synced. Changes
-//! that wait while another is being synced share the next sync.
+//! sled's flush alone does not survive a power loss, so every change is flushed and then the `db` file is synced.
+//! Changes that arrive during a sync share the next sync.
 
 use std::fs::File;
 use std::path::Path;
@@ -17,14 +17,15 @@ use prost::Message as _;
 use super::room::Room;
 use super::{Error, LogProgress, PulledImage, Store, Stored};
 
-/// Most of what a ledger holds is read once, at start.
+/// The size of sled's cache. It is small because most of the ledger is read only once, at startup.
 const CACHE_BYTES: u64 = 4 << 20;
-/// No task id has this form, so the generation can live in the tree of the manifest and change with it in one piece.
+/// The key of the manifest's generation. No task id has this form, so it can be stored in the manifest's tree and
+/// updated atomically with the tasks.
 const GENERATION: &[u8] = b"\0generation";
 const PROOF: &[u8] = b"proof";
 const CONTROLLERS: &[u8] = b"controllers";
 
-/// A ledger in a directory.
+/// A ledger store in a directory on disk.
 #[derive(Clone)]
 pub struct Disk {
     inner: Arc<Inner>,
@@ -39,7 +40,8 @@ struct Inner {
     images: sled::Tree,
     logs: sled::Tree,
     sync: Mutex<Sync>,
-    /// Counts changes, so that a change knows whether a sync that began after it has ended.
+    /// The number of changes written so far. A change compares it with `synced` to see whether another thread's sync
+    /// has already covered it.
     written: std::sync::atomic::AtomicU64,
 }
 
@@ -50,7 +52,7 @@ struct Sync {
 
 type Cause = Box<dyn std::error::Error + Send + std::marker::Sync>;
 
-/// How often a database is tried that another process holds, and how long it is between.
+/// The number of attempts to open a database that another process has locked, and the delay between them.
 const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -58,7 +60,7 @@ fn open_when_left(dir: &Path) -> sled::Result<sled::Db> {
     let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     for _ in 1..ATTEMPTS {
         match config.open() {
-            // sled has no other word for a lock that somebody holds.
+            // sled has no dedicated error for a lock that another process holds, so match the message.
             Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
                 std::thread::sleep(PAUSE);
             }
@@ -71,8 +73,8 @@ fn open_when_left(dir: &Path) -> sled::Result<sled::Db> {
 // === impl Disk ===
 
 impl Disk {
-    /// Opens the ledger in this directory, which no other process may have open. One that was killed a moment ago may not
-    /// have let go of it yet: it is waited for, a few seconds.
+    /// Opens the ledger in `dir` for exclusive use. Waits a few seconds for its lock, because an agent that was just
+    /// killed may not have released it yet.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let open = || -> Result<Inner, Cause> {
             std::fs::create_dir_all(dir)?;

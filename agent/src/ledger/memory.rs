@@ -1,8 +1,7 @@
-//! A store without a disk, for simulated agents: thousands of them cost nothing.
+//! Ledger stores without a disk, which let one process run thousands of simulated agents cheaply.
 //!
-//! It keeps only the id of the instance. Everything else has to survive the process to be of use, and so do
-//! the containers it speaks of: those of the simulated runtime do not. A [`Shared`] store keeps everything, for tests
-//! that end an agent and start it again.
+//! [`Forgetful`] stores nothing: records are only useful if they and their containers outlive the process, and
+//! simulated containers do not. [`Shared`] holds everything in memory, for tests that restart an agent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +12,11 @@ use parking_lot::Mutex;
 
 use super::{Error, LogProgress, PulledImage, Store, Stored};
 
-/// Forgets everything but the id.
+/// A ledger store that discards every write.
 #[derive(Debug, Default)]
 pub struct Forgetful;
 
-/// Remembers everything for as long as a clone of it lives.
+/// An in-memory ledger store. Clones share the records, which last until the last clone is dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Shared {
     records: Arc<Mutex<Records>>,

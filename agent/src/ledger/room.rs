@@ -1,8 +1,9 @@
-//! Room for what has to be written down, on a disk that others may fill.
+//! Reserves disk space for the ledger, on a disk that other processes may fill.
 //!
-//! A database that met a full disk takes nothing more, and an agent that cannot write things down must not act. So a part of
-//! the disk is held by a file that goes when nothing else is left: with it, what runs can be reported to its end. New tasks
-//! are refused meanwhile. When that is used up as well, writes wait until somebody frees the disk.
+//! After hitting a full disk the database accepts no more writes, and an agent that cannot write its ledger must not
+//! act. A reserve file therefore occupies some space, and is deleted when the disk is full. That space lets the agent
+//! report on running tasks until they stop, while new tasks are rejected. If it is used up too, writes block until
+//! space is freed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -14,16 +15,16 @@ use tokio::time::Instant;
 
 use crate::disk::of_path;
 
-/// What a write may need; sled takes as much at a time.
+/// The free space that one write may need, because sled allocates this much at a time.
 const LEAST_FREE: u64 = 768 << 10;
-/// What is held, and the part of a small disk that it is at most.
+/// The size of the reserve file. On a small disk it is limited to the disk's size divided by `HELD_PART`.
 const HELD: u64 = 8 << 20;
 const HELD_PART: u64 = 4;
 
 const POLL: Duration = Duration::from_millis(200);
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// The room on one disk.
+/// The disk space that is reserved for the ledger.
 pub(super) struct Room {
     dir: PathBuf,
     held: Mutex<Held>,
@@ -31,7 +32,7 @@ pub(super) struct Room {
 
 #[derive(Default)]
 struct Held {
-    /// The disk is full, and what was held is in use.
+    /// Whether the reserve file was deleted because the disk is full.
     is_released: bool,
     told: Option<Instant>,
 }
@@ -39,26 +40,27 @@ struct Held {
 // === impl Room ===
 
 impl Room {
-    /// Holds a part of the disk that `dir` is on.
+    /// Reserves space on the disk that holds `dir`.
     pub(super) fn open(dir: &Path) -> Self {
         let room = Self { dir: dir.to_owned(), held: Mutex::default() };
         room.ensure();
         room
     }
 
-    /// Whether there is enough for new tasks.
+    /// Returns whether there is enough disk space to accept new tasks.
     pub(super) fn is_enough(&self) -> bool {
         self.free().is_none_or(|free| free >= LEAST_FREE) && !self.held.lock().is_released
     }
 
-    /// Returns when a write has room.
+    /// Blocks until there is enough disk space for a write.
     pub(super) fn ensure(&self) {
         while !self.make() {
             std::thread::sleep(POLL);
         }
     }
 
-    /// Whether there is room now, made if need be.
+    /// Returns whether there is space for a write. Deletes the reserve file if the disk is full, and recreates it once
+    /// there is space again.
     fn make(&self) -> bool {
         let Some(free) = self.free() else { return true };
         let mut held = self.held.lock();
@@ -99,7 +101,7 @@ impl Room {
     }
 }
 
-/// Written rather than reserved: not every file system can.
+/// Creates the reserve file by writing data, because not every file system supports preallocation.
 fn hold(file: &Path, size: u64) -> io::Result<()> {
     let mut opened = File::create(file)?;
     let chunk = vec![1; 64 << 10];

@@ -1,7 +1,8 @@
-//! Which manifests an agent follows. Pure.
+//! The rules for which manifests an agent accepts, as pure functions.
 //!
-//! Older than the ledger: refused. The same generation with other content: refused, for one of the two controllers is
-//! wrong and nobody here can say which. A difference that does not start where the ledger is: a gap.
+//! A manifest that is older than the ledger's is rejected. So is one with the same generation but different content,
+//! because one of the two controllers is wrong and the agent cannot know which. A delta that does not start at the
+//! ledger's generation is reported as a gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,27 +13,27 @@ use crate::definition::Interner;
 use crate::limits;
 use crate::manifest::{DesiredTask, Set};
 
-/// What to do with a manifest.
+/// The decision on a manifest or manifest delta.
 #[derive(Debug, PartialEq)]
 pub enum Judgement {
-    /// Keep it and follow it.
+    /// The manifest is newer, and must be stored and applied.
     Accepted {
-        /// The desired set from now on.
+        /// The new set of desired tasks.
         set: Set,
-        /// What the store has to write.
+        /// The added and changed tasks, which the store must write.
         changed: Vec<wire::ManifestTask>,
-        /// What the store has to drop.
+        /// The ids of the tasks that the store must remove.
         removed: Vec<String>,
     },
-    /// It is what the ledger has.
+    /// The manifest is identical to the one in the ledger.
     Known,
-    /// It must not be followed.
+    /// The manifest is rejected, for the given reason.
     Refused(String),
-    /// Only a whole manifest can be followed.
+    /// The delta does not start at the ledger's generation, so a full manifest is needed.
     Gap(String),
 }
 
-/// Judges a whole manifest.
+/// Decides whether to accept a full manifest.
 #[must_use]
 pub fn judge(current: &Set, manifest: wire::Manifest, interner: &Interner) -> Judgement {
     let generation = manifest.generation;
@@ -49,7 +50,7 @@ pub fn judge(current: &Set, manifest: wire::Manifest, interner: &Interner) -> Ju
     Judgement::Accepted { set, changed, removed }
 }
 
-/// Judges a difference.
+/// Decides whether to accept a manifest delta.
 #[must_use]
 pub fn judge_delta(current: &Set, delta: wire::ManifestDelta, interner: &Interner) -> Judgement {
     let generation = delta.to_generation;

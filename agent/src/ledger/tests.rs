@@ -1,4 +1,4 @@
-//! Which manifests the ledger takes, refuses, and still knows after it was killed.
+//! Tests which manifests the ledger accepts and rejects, and that its records survive a crash.
 
 use std::collections::BTreeSet;
 
@@ -103,7 +103,7 @@ async fn everything_is_there_after_the_disk_is_opened_again() {
     assert_eq!(verdict(&ledger.accept(manifest(9, &[])).await.unwrap()), (Refused, false));
 }
 
-/// What a killed process leaves is what was on disk: a copy of the directory, taken while the ledger is open.
+/// Simulates a killed process by copying the ledger's directory while it is still open.
 #[tokio::test]
 async fn an_accepted_manifest_survives_a_killed_process() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

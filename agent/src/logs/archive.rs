@@ -1,4 +1,4 @@
-//! Where logs always go: the controllers, which keep them on a majority of their disks.
+//! The primary log destination: the controllers, which store logs on a majority of their disks.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::controllers::{self, Controllers, request};
 use crate::limits;
 use crate::metrics::Metrics;
 
-/// Sends events to whichever controller the session is with.
+/// Sends log events to the controller that the agent is currently connected to.
 pub(super) struct Archive {
     pub(super) controllers: Arc<Controllers>,
     pub(super) instance_id: String,
@@ -54,13 +54,13 @@ impl Sink for Archive {
         }
     }
 
-    /// The log itself says how many are missing.
+    /// Only updates the metric. The buffer adds a notice about dropped events to the log itself.
     fn lost(&self, _options: &Options, events: u64) {
         self.metrics.log_events_dropped(events);
     }
 }
 
-/// Sees that there is a place for the log of a container that is about to be made. The error is ECS's text.
+/// Requests that a controller open the log stream of a container that is about to be created. Errors use ECS's wording.
 pub(crate) async fn open(
     controllers: &Controllers,
     request: wire::OpenContainerLogRequest,

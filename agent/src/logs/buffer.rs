@@ -1,4 +1,5 @@
-//! What was read and not yet sent, within bounds: its own, and one for all containers together.
+//! Buffers log events that were read but not sent yet. Each container's buffer has a size limit, and all buffers share
+//! a total limit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use super::options::Mode;
 use crate::limits::{LOG_BATCH_BYTES, LOG_BATCH_DELAY};
 use crate::runtime::Backlog;
 
-/// What all buffers of an instance may hold together.
+/// The memory limit that all log buffers of a pipeline share.
 #[derive(Debug)]
 pub(super) struct Budget {
     held: AtomicUsize,
     most: usize,
 }
 
-/// The buffer of one container.
+/// The unsent log events of one container.
 pub(super) struct Buffer {
     state: Mutex<State>,
     added: Notify,
@@ -30,7 +31,7 @@ pub(super) struct Buffer {
     mode: Mode,
     most: usize,
     budget: Arc<Budget>,
-    /// What the runtime keeps, and is yet to be read.
+    /// The unread log data in the runtime's files.
     backlog: Backlog,
 }
 
@@ -38,22 +39,22 @@ pub(super) struct Buffer {
 struct State {
     events: VecDeque<wire::ContainerLogEvent>,
     bytes: usize,
-    /// Since that was last told.
+    /// The number of events dropped since the last drop notice.
     dropped: u64,
-    /// Others were gone before they could be read.
+    /// Whether the runtime discarded log data before it could be read.
     has_gap: bool,
     is_closed: bool,
-    /// Until then the oldest go, and nobody waits.
+    /// Until this time, a full buffer drops its oldest events instead of making the reader wait.
     hurries_until: Option<Instant>,
 }
 
-/// How often a reader that waits looks whether it still may. What a container writes in this time must fit into what is left.
+/// How often a waiting reader checks whether it can keep waiting. A container's output during this interval must fit
+/// into the free space of the runtime's log files.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// A reader waits while at least this part of what the runtime can keep is free.
+/// A reader waits only while the runtime's free log space is at least its log capacity divided by this number.
 const FREE_ONE_IN: u64 = 4;
 
-/// Between two events of a container that cannot keep up, when all it has is what is told here.
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
 // === impl Budget ===
@@ -84,7 +85,8 @@ impl Buffer {
         Self { state: Mutex::default(), added, taken, mode, most, budget, backlog }
     }
 
-    /// Adds an event. When there is no room the caller waits, where the mode says so, or the oldest go: so many.
+    /// Adds an event, and returns the number of events dropped to make room. If the buffer is full, the mode decides
+    /// whether the caller waits or the oldest events are dropped.
     pub(super) async fn push(&self, event: wire::ContainerLogEvent) -> u64 {
         let bytes = weight(&event);
         while !self.has_room(bytes) && self.is_worth_waiting().await {
@@ -99,12 +101,12 @@ impl Buffer {
         match self.mode {
             Mode::NonBlocking => false,
             Mode::Blocking => true,
-            // Not looked at for each event: whoever has to hurry has no time for that.
+            // A reader that is catching up has no time to check the backlog for every event.
             Mode::Spooled if self.state.lock().hurries_until.is_some_and(|until| Instant::now() < until) => {
                 false
             }
             Mode::Spooled => {
-                // Where nobody can tell what is kept, what is not read may be gone at any moment.
+                // If the size of the backlog is unknown, the runtime may discard unread data at any time.
                 let is_kept = self.backlog.unread().await.is_some_and(|unread| {
                     unread.bytes <= unread.most_bytes - unread.most_bytes / FREE_ONE_IN
                 });
@@ -114,18 +116,19 @@ impl Buffer {
         }
     }
 
-    /// Something is gone before what comes next, nobody knows how much.
+    /// Records that an unknown amount of log data was lost before the next event.
     pub(super) fn note_gap(&self) {
         self.state.lock().has_gap = true;
     }
 
-    /// Nothing more will come.
+    /// Marks the end of the log: no more events will be added.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.added.notify_one();
     }
 
-    /// What is to be sent next, once enough is there or it has waited long enough; none at the end.
+    /// Returns the next batch once it is full or the batch delay has passed. Returns `None` when the buffer is closed
+    /// and empty.
     pub(super) async fn batch(&self) -> Option<Vec<wire::ContainerLogEvent>> {
         loop {
             let (is_empty, is_closed) = {
@@ -138,7 +141,7 @@ impl Buffer {
                 (false, _) => break,
             }
         }
-        // More that comes soon goes with it.
+        // Wait briefly for more events to fill the batch.
         let _ = tokio::time::timeout(LOG_BATCH_DELAY, self.filled()).await;
         let batch = self.take();
         self.taken.notify_one();
@@ -159,7 +162,7 @@ impl Buffer {
 
     fn has_room(&self, bytes: usize) -> bool {
         let state = self.state.lock();
-        // One event always has, or it would wait for ever.
+        // An empty buffer always accepts an event. Otherwise the reader could wait for ever.
         state.events.is_empty() || state.bytes + bytes <= self.most && self.budget.has(bytes)
     }
 
@@ -207,7 +210,7 @@ impl Drop for Buffer {
     }
 }
 
-/// An event that stands in the log where others are missing.
+/// Builds the log event that tells users that events were dropped before `next`.
 fn notice(next: &wire::ContainerLogEvent, dropped: u64, has_gap: bool) -> wire::ContainerLogEvent {
     let many = match (dropped, has_gap) {
         (dropped, false) => dropped.to_string(),

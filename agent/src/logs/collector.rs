@@ -1,8 +1,8 @@
-//! Where logs go as well: an OpenTelemetry collector, over OTLP/gRPC.
+//! The optional second log destination: an OpenTelemetry collector, over OTLP/gRPC.
 //!
-//! It gets events at least once, those of a container in their order. Nothing waits for it for ever: while it is away, what
-//! containers write stays in the runtime's own files, and what they let go of is counted. Nobody is paused for it, whatever the
-//! mode of a container says: that is between the container and the archive.
+//! Events are delivered at least once, in order for each container. Nothing waits for the collector indefinitely: while
+//! it is unavailable, container output stays in the runtime's log files, and events that are dropped are counted.
+//! Containers are never paused for the collector, because blocking mode applies only to the archive.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -33,28 +33,28 @@ mod target;
 pub use record::Host;
 pub use target::{Headers, Target, Url};
 
-/// Sends events to a collector.
+/// Sends log events to an OpenTelemetry collector.
 pub(super) struct Collector {
     client: LogsServiceClient<Channel>,
     headers: MetadataMap,
     host: Host,
     clock: Clock,
     metrics: Arc<Metrics>,
-    /// It was said that it cannot be reached.
+    /// Whether the warning that the collector is unavailable has been logged for the current outage.
     is_away: AtomicBool,
-    /// It was said that it refuses some.
+    /// Whether the warning about rejected events has been logged.
     has_refused: AtomicBool,
-    /// It was said that some were lost.
+    /// Whether the warning about dropped events has been logged.
     has_lost: AtomicBool,
 }
 
-/// How the log of a container is read for a collector.
+/// Returns a container's log options with the mode and buffer size that the collector pipeline uses.
 pub(super) fn adapt(options: &Options) -> Options {
     Options { mode: Mode::Spooled, buffer_bytes: limits::COLLECTOR_BUFFER_BYTES, ..options.clone() }
 }
 
-/// How long to wait at least before the same events are sent again; none when they never may be.
-/// Source: OTLP specification, "Failures" and "OTLP/gRPC Throttling".
+/// Returns the minimum delay before a failed export is retried, or `None` if the error is not retryable. Source: OTLP
+/// specification, "Failures" and "OTLP/gRPC Throttling".
 fn pause(status: &Status) -> Option<Duration> {
     let asked = status.get_details_retry_info().and_then(|retry| retry.retry_delay);
     let is_passing = match status.code() {
@@ -65,7 +65,7 @@ fn pause(status: &Status) -> Option<Duration> {
         | Code::Unavailable
         | Code::DataLoss => true,
         Code::ResourceExhausted => asked.is_some(),
-        // Only what happened on the way has a cause: it was not the collector who said this.
+        // Only transport errors have a source. They do not come from the collector, so they are retried.
         _ => status.source().is_some(),
     };
     is_passing.then(|| asked.unwrap_or_default().min(limits::COLLECTOR_PAUSE))
@@ -88,7 +88,7 @@ impl Collector {
         }
     }
 
-    /// How many records were refused, and why.
+    /// Exports one batch. Returns the number of rejected records and the collector's reason.
     async fn export(&self, message: ExportLogsServiceRequest) -> Result<(u64, String), Status> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.headers.clone();
@@ -98,7 +98,7 @@ impl Collector {
         Ok((u64::try_from(partial.rejected_log_records).unwrap_or_default(), partial.error_message))
     }
 
-    /// Counts what became of events, and says once that some were refused.
+    /// Counts accepted and rejected events, and logs a warning on the first rejection.
     fn answered(&self, events: u64, refused: u64, reason: &str) {
         let refused = refused.min(events);
         self.metrics.collector_answered(events - refused, refused);

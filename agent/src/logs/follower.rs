@@ -1,4 +1,4 @@
-//! One container's log: read while it runs, sent until all of it has arrived.
+//! Follows one container's log: reads it while the container runs, and sends it until all of it is delivered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use super::pipeline::Pipeline;
 use crate::limits::LOG_LINE_PATIENCE;
 use crate::runtime::{Backlog, Error, Status};
 
-/// Standard output and standard error are written by two threads of the runtime, each with a time of its own, so that lines
-/// may be a little out of order: a reader that begins again goes back this far.
+/// How far a restarted reader rewinds. The runtime writes standard output and standard error from two threads with
+/// separate timestamps, so lines can be slightly out of order.
 const OVERLAP_NS: i64 = 1_000_000_000;
 
-/// Follows one container.
+/// Reads one container's log and sends it to one destination.
 pub(super) struct Follower {
     pipeline: Arc<Pipeline>,
     runtime_id: String,
     options: Options,
 }
 
-/// How a look at the log ended.
+/// How a read of the log stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// The runtime has no more of it.
+    /// The runtime has no more log data for the container.
     Complete,
-    /// It was cut off.
+    /// The log stream was interrupted by an error.
     Broken,
 }
 
@@ -40,7 +40,7 @@ impl Follower {
         Self { pipeline, runtime_id: options.writer.runtime_id.clone(), options }
     }
 
-    /// Follows until the container has ended and everything it wrote was sent.
+    /// Follows the log until the container has exited and all its output has been sent.
     pub(super) async fn run(self) {
         loop {
             let starts = self.pipeline.starts(&self.runtime_id);
@@ -54,9 +54,9 @@ impl Follower {
                 }
             };
             tokio::select! {
-                // Not cancel-safe, and need not be: the other arm never ends.
+                // Not cancel-safe, but never cancelled, because the other branch never completes.
                 _ = async { tokio::join!(self.read(&buffer, &backlog), self.send(&buffer)) } => {}
-                // Not cancel-safe: whoever stops a container waits for what the runtime is told meanwhile.
+                // Not cancel-safe, but the code that stops a container waits for any pause or resume call in progress.
                 () = regulated => {}
             }
             self.pipeline.progress.done(&self.runtime_id);
@@ -66,14 +66,14 @@ impl Follower {
         }
     }
 
-    /// Reads until the container has ended and its log with it.
+    /// Reads the log into the buffer until the container has exited and its log is exhausted.
     async fn read(&self, buffer: &Buffer, backlog: &Backlog) {
         let mut backoff = self.pipeline.backoff();
         let mut position_ns = self.pipeline.progress.position_ns(&self.runtime_id);
         loop {
             let before_ns = position_ns;
             let end = self.read_on(&mut position_ns, buffer, backlog).await;
-            // A container that ended before the log was cut off has more to read.
+            // If the stream was interrupted, there may be more to read even though the container has exited.
             let is_over = match self.pipeline.runtime.inspect(&self.runtime_id).await {
                 Ok(Some(found)) => found.status != Status::Running && end == End::Complete,
                 Ok(None) | Err(Error::NotFound(_)) => true,
@@ -90,7 +90,7 @@ impl Follower {
         buffer.close();
     }
 
-    /// Reads on from the last event that is known, which may be read again.
+    /// Reads the log from the last known position. Events near that position may be read again.
     async fn read_on(&self, position_ns: &mut Option<i64>, buffer: &Buffer, backlog: &Backlog) -> End {
         let first_line = self.options.first_line.clone();
         let overlap_ns = if first_line.is_some() { 0 } else { OVERLAP_NS };
@@ -102,7 +102,7 @@ impl Follower {
         let mut events = Vec::new();
         let end = loop {
             let patience = if lines.is_waiting() { LOG_LINE_PATIENCE } else { Duration::MAX };
-            // Cancel-safe: the stream keeps what was not taken.
+            // Cancel-safe: a timeout leaves unread records in the stream.
             match tokio::time::timeout(patience, records.next()).await {
                 Ok(Some(Ok(record))) => {
                     if record.is_after_gap {
@@ -145,7 +145,7 @@ impl Follower {
         }
     }
 
-    /// Sends until nothing more will come.
+    /// Sends batches until the buffer is closed and empty.
     async fn send(&self, buffer: &Buffer) {
         let given_up = self.pipeline.giving_up(&self.runtime_id);
         while let Some(events) = buffer.batch().await {
@@ -161,7 +161,7 @@ impl Follower {
     }
 
     async fn deliver(&self, events: Vec<wire::ContainerLogEvent>) {
-        // Few at a time, for what is being sent is in memory twice. Never closed.
+        // Limit concurrent sends, because a batch in flight is in memory twice. The semaphore is never closed.
         let _turn = self.pipeline.senders.acquire().await;
         self.pipeline.sink.deliver(&self.options, events, self.pipeline.backoff()).await;
     }

@@ -1,5 +1,5 @@
-//! From what the runtime kept to events: pieces of a line are joined, lines of one event are joined, and each event gets the
-//! position that it has however often it is read.
+//! Converts the runtime's log records to events. Joins the fragments of a line and the lines of a multi-line event, and
+//! gives each event a position that is the same every time it is read.
 
 use berth_model::core::arn::fnv128;
 use berth_proto::agent::v1 as wire;
@@ -9,33 +9,33 @@ use crate::limits::LOG_EVENT_BYTES;
 use crate::runtime::LogRecord;
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
-/// Where the origin of an event says which of both it was written to.
+/// The bit of an event's `origin` that is set for standard error and clear for standard output.
 const SOURCE_BIT: u32 = 32;
 
-/// A line of which the end has not come yet, or an event.
+/// A line or a multi-line event that is still being assembled.
 #[derive(Debug)]
 struct Open {
     at_ns: i64,
-    /// Tells it from others of the same moment.
+    /// Distinguishes lines that have the same timestamp.
     index: u64,
     is_stderr: bool,
-    /// How many events of it there were before.
+    /// The number of events that were already split off this line.
     part: u64,
     bytes: Vec<u8>,
 }
 
-/// Makes events of one container, from a point on where lines begin.
+/// Assembles the log events of one container. Its input must start at the beginning of a line.
 #[derive(Debug)]
 pub(super) struct Lines {
     runtime_id: String,
     first_line: Option<Regex>,
-    /// Of standard output and of standard error.
+    /// The incomplete lines of standard output and standard error.
     partial: [Option<Open>; 2],
-    /// An event that more lines may belong to.
+    /// A multi-line event that may still get more lines.
     pending: Option<Open>,
-    /// Whether lines are left out, because their event began before.
+    /// Whether lines are being skipped because they belong to an event that began before the read position.
     is_within: bool,
-    /// The last moment of each, and how many lines it had.
+    /// For standard output and standard error: the last timestamp, and the index of the last line with that timestamp.
     moments: [(i64, u64); 2],
 }
 
@@ -47,10 +47,10 @@ pub(super) const fn is_stderr(event: &wire::ContainerLogEvent) -> bool {
 // === impl Open ===
 
 impl Open {
-    /// Keeps as much as one event may have, and gives the rest, which is the next event of the same line.
+    /// Truncates the line to the maximum event size and returns the remainder, which becomes the next event.
     fn split(&mut self) -> Self {
         let is_inside = |at: &usize| self.bytes.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
-        // A character has four bytes at most; what is longer is none.
+        // A UTF-8 character has at most four bytes. If there is no boundary in that range, the text is not valid UTF-8.
         let end = (LOG_EVENT_BYTES - 3..=LOG_EVENT_BYTES).rev().find(|at| !is_inside(at));
         let bytes = self.bytes.split_off(end.unwrap_or(LOG_EVENT_BYTES));
         Self { part: self.part + 1, bytes, ..*self }
@@ -60,7 +60,7 @@ impl Open {
 // === impl Lines ===
 
 impl Lines {
-    /// `is_within`: the first lines may be of an event that began before, and was sent.
+    /// Creates an assembler. Set `is_within` if the first lines may belong to a multi-line event that was already sent.
     pub(super) fn new(runtime_id: &str, first_line: Option<Regex>, is_within: bool) -> Self {
         Self {
             runtime_id: runtime_id.to_owned(),
@@ -72,7 +72,7 @@ impl Lines {
         }
     }
 
-    /// Takes a piece of the log; what events it completes are added.
+    /// Consumes a log record, and appends the events that it completes to `events`.
     pub(super) fn push(&mut self, record: LogRecord, events: &mut Vec<wire::ContainerLogEvent>) {
         let source = usize::from(record.is_stderr);
         let line = match self.partial[source].take() {
@@ -100,7 +100,7 @@ impl Lines {
         }
     }
 
-    /// Nothing more came for a while, or will: what is there is all there is.
+    /// Emits all incomplete lines and events. Called after a timeout and at the end of the log.
     pub(super) fn flush(&mut self, events: &mut Vec<wire::ContainerLogEvent>) {
         for source in 0..self.partial.len() {
             if let Some(line) = self.partial[source].take() {
@@ -112,7 +112,7 @@ impl Lines {
         }
     }
 
-    /// Whether lines wait for others.
+    /// Returns whether an incomplete line or event is waiting for more data.
     pub(super) fn is_waiting(&self) -> bool {
         self.pending.is_some() || self.partial.iter().any(Option::is_some)
     }
@@ -139,7 +139,7 @@ impl Lines {
         }
     }
 
-    /// An event, or several if it is too long for one. An empty line is none.
+    /// Emits an event, split into several if it is too long. An empty line produces no event.
     fn finish(&self, event: &Open, events: &mut Vec<wire::ContainerLogEvent>) {
         let text = String::from_utf8_lossy(&event.bytes);
         let mut rest = text.trim_end_matches(['\n', '\r']);
@@ -161,7 +161,8 @@ impl Lines {
         }
     }
 
-    /// The same whenever the event is read, and in the order of writing for those of one moment and source.
+    /// Computes an event's `origin`. It is the same every time the event is read, and increases in write order among
+    /// events with the same timestamp and output stream.
     fn origin(&self, event: &Open, part: u64) -> u64 {
         let whose = fnv128(self.runtime_id.as_bytes()) & 0xffff_ffff;
         let whose = u64::try_from(whose).unwrap_or_default();
@@ -247,7 +248,7 @@ mod tests {
         assert!(events.windows(2).all(|pair| pair[0].origin < pair[1].origin));
     }
 
-    /// The runtime cuts a line into pieces of 16 KiB.
+    /// The runtime splits a line into fragments of 16 KiB.
     #[test]
     fn a_long_line_in_pieces_is_full_events_and_one_rest() {
         let piece = "x".repeat(16 << 10);

@@ -1,4 +1,4 @@
-//! What a container's log configuration says.
+//! Parses a container's log configuration.
 
 use std::collections::BTreeMap;
 
@@ -10,51 +10,49 @@ use crate::limits;
 use crate::runtime::label;
 use crate::runtime::size::bytes;
 
-/// What becomes of what a container writes faster than it can be sent.
+/// What happens when a container writes logs faster than they can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The oldest goes, and the log says how much.
+    /// The oldest events are dropped, and a notice in the log gives their number.
     NonBlocking,
-    /// The reader waits, and the container with it once the runtime's own files are full enough.
+    /// The reader waits, and the container is paused once the runtime's log files are full enough.
     Blocking,
-    /// The reader waits while the runtime keeps what is not read; before that goes, the oldest does, as above. No definition
-    /// asks for this.
+    /// The reader waits while the runtime can retain the unread data. Before the runtime would discard it, the oldest
+    /// events are dropped as in `NonBlocking`. Task definitions cannot select this mode.
     Spooled,
 }
 
-/// How the log of one container is sent.
+/// The settings for shipping one container's log.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Whose it is.
+    /// The container that writes the log.
     pub writer: Writer,
-    /// The log group it goes to.
+    /// The destination log group.
     pub group: String,
-    /// The stream it goes to.
+    /// The destination log stream.
     pub stream: String,
     /// What to do when the buffer is full.
     pub mode: Mode,
-    /// How much may wait to be sent.
+    /// The maximum size of the buffer of unsent events.
     pub buffer_bytes: usize,
-    /// How a line looks that begins an event; every line is one without.
+    /// The pattern of the first line of a multi-line event. If `None`, every line is an event.
     pub first_line: Option<Regex>,
 }
 
-/// Who writes a log: a container of a task.
+/// Identifies the container and task that write a log.
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
     /// The runtime's id of the container.
     pub runtime_id: String,
-    /// Its name in the task definition.
+    /// The container's name in the task definition.
     pub container: String,
-    /// The task.
     pub task_id: String,
-    /// Its ARN.
     pub task_arn: String,
-    /// Family of its definition.
+    /// The family of the task definition.
     pub family: String,
-    /// Revision of its definition.
+    /// The revision of the task definition.
     pub revision: String,
-    /// Its group, such as `service:web`.
+    /// The task's group, such as `service:web`.
     pub task_group: String,
 }
 
@@ -63,7 +61,7 @@ type Text = BTreeMap<String, String>;
 // === impl Options ===
 
 impl Options {
-    /// Those of a container with these labels, if its definition asks for this driver.
+    /// Reads the options from a container's labels. Returns `None` if the container does not use the `awslogs` driver.
     #[must_use]
     pub fn of_labels(labels: &Text, runtime_id: &str) -> Option<Self> {
         let options: Text = serde_json::from_str(labels.get(label::LOG)?).ok()?;
@@ -105,23 +103,24 @@ impl Writer {
     }
 }
 
-/// Less than this cannot hold one long event.
+/// The minimum buffer size. A smaller buffer cannot hold one long event.
 const LEAST_BUFFER: usize = 1 << 20;
 
-/// The configuration of a container that logs here.
+/// Returns a container's log configuration if it uses the `awslogs` driver.
 #[must_use]
 pub(crate) fn of(container: &ecs::ContainerDefinition) -> Option<&ecs::LogConfiguration> {
     container.log_configuration.as_ref().filter(|log| log.log_driver() == ecs::LogDriver::Awslogs)
 }
 
-/// `PREFIX/CONTAINER/TASK`; none without a prefix.
+/// Returns the log stream name `PREFIX/CONTAINER/TASK`, or `None` if no prefix is configured.
 #[must_use]
 pub(crate) fn stream(task_id: &str, container: &str, options: &Text) -> Option<String> {
     let prefix = options.get("awslogs-stream-prefix").filter(|prefix| !prefix.is_empty())?;
     Some(format!("{prefix}/{container}/{task_id}"))
 }
 
-/// A pattern that cannot be used is left out: each line is an event then, and nothing is lost.
+/// Compiles the pattern that starts a multi-line event. An invalid pattern is ignored: each line is then an event, and
+/// nothing is lost.
 fn first_line(pattern: Option<&str>, format: Option<&str>) -> Option<Regex> {
     let pattern = match (pattern, format) {
         (Some(pattern), _) => pattern.to_owned(),

@@ -1,4 +1,4 @@
-//! The way of all logs to one destination: a reader, a buffer and a sender for each container, and how far each is.
+//! Ships all logs to one destination, with a reader, a buffer, a sender and a stored position for each container.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +25,17 @@ use crate::limits;
 use crate::metrics::Metrics;
 use crate::runtime::Runtime;
 
-/// Whoever takes events.
+/// A destination for log events.
 #[async_trait]
 pub(super) trait Sink: Send + Sync + 'static {
-    /// Sends events of one container until they were taken, or never will be. It may be dropped before that.
+    /// Sends events of one container, retrying until they are accepted or permanently rejected. The future may be
+    /// dropped earlier.
     async fn deliver(&self, options: &Options, events: Vec<ContainerLogEvent>, backoff: Backoff);
-    /// So many events of a container were not sent and will not be.
+    /// Records that this number of a container's events were dropped without being sent.
     fn lost(&self, options: &Options, events: u64);
 }
 
-/// See the module.
+/// Ships the logs of all containers to one destination.
 pub(super) struct Pipeline {
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) sink: Box<dyn Sink>,
@@ -47,29 +48,29 @@ pub(super) struct Pipeline {
     followed: Mutex<BTreeMap<String, Followed>>,
 }
 
-/// A container that is followed.
+/// The state of a container whose log is being followed.
 #[derive(Default)]
 struct Followed {
-    /// How often it was started since that began.
+    /// How many times the container has been restarted while its log was followed.
     starts: u64,
-    /// Cancelled when it ended.
+    /// Cancelled when the container exits.
     ended: CancellationToken,
-    /// Cancelled when what is not sent yet is given up.
+    /// Cancelled when the unsent events are abandoned.
     given_up: CancellationToken,
-    /// When that will be.
+    /// The time after which the unsent events are abandoned.
     deadline: Option<Instant>,
-    /// In blocking mode.
+    /// Pauses the container when its log backs up. Set only in blocking mode.
     valve: Option<Arc<Valve>>,
 }
 
-/// A pause between attempts that is never long: whoever waits holds what was written.
+/// The maximum retry delay. It is short because container output accumulates during the wait.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
 
 // === impl Pipeline ===
 
 impl Pipeline {
-    /// A pipeline whose buffers hold so much together.
+    /// Creates a pipeline whose buffers hold at most `buffers_bytes` in total.
     pub(super) fn new(
         parts: &Parts,
         destination: LogDestination,
@@ -95,7 +96,8 @@ impl Pipeline {
         })
     }
 
-    /// Follows a container that was just started, from where it was left when it ran before.
+    /// Starts shipping the log of a container that was just started. If the container ran before, shipping resumes at
+    /// the stored position.
     pub(super) fn follow(self: &Arc<Self>, options: Options) {
         let id = options.writer.runtime_id.clone();
         let valve = (options.mode == Mode::Blocking)
@@ -111,33 +113,33 @@ impl Pipeline {
         let (pipeline, token) = (self.clone(), self.shutdown.token().clone());
         self.shutdown.spawn("container log", OnError::Log, async move {
             if token.run_until_cancelled(follower.run()).await.is_none() {
-                // Nobody would resume it.
+                // The agent is shutting down. Unpause the container, because nothing else would.
                 pipeline.stopping(&id).await;
             }
             Ok::<(), std::convert::Infallible>(())
         });
     }
 
-    /// A container is about to be stopped: from now on it does not wait for its log.
+    /// Prepares a container to be stopped: unpauses it, and never pauses it for its log backlog again.
     pub(super) async fn stopping(&self, runtime_id: &str) {
         if let Some(valve) = self.valve_of(runtime_id) {
             valve.end().await;
         }
     }
 
-    /// A container writes no more.
+    /// Records that a container has exited and will write no more log output.
     pub(super) fn ended(&self, runtime_id: &str) {
         if let Some(known) = self.followed.lock().get(runtime_id) {
             known.ended.cancel();
         }
     }
 
-    /// Whether something that a container wrote has yet to be sent.
+    /// Returns whether a container's log is still being followed, and so may have unsent events.
     pub(super) fn is_followed(&self, runtime_id: &str) -> bool {
         self.followed.lock().contains_key(runtime_id)
     }
 
-    /// Gives up what a container wrote and was not sent, when it is asked to so long after the first time.
+    /// Abandons a container's unsent events if `patience` has elapsed since the first call for that container.
     pub(super) fn give_up_after(&self, patience: Duration, runtime_id: &str) {
         if let Some(known) = self.followed.lock().get_mut(runtime_id) {
             let now = Instant::now();
@@ -151,7 +153,8 @@ impl Pipeline {
         self.followed.lock().get(runtime_id).and_then(|known| known.valve.clone())
     }
 
-    /// Whether the container was not started again after so many starts; if so, it is followed no more.
+    /// Stops following a container unless it was restarted since its start count was `starts`. Returns whether
+    /// following stopped.
     pub(super) fn leave(&self, runtime_id: &str, starts: u64) -> bool {
         let mut followed = self.followed.lock();
         let is_over = followed.get(runtime_id).is_none_or(|now| now.starts == starts);

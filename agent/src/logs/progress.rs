@@ -1,4 +1,5 @@
-//! How far the log of each container was sent, in memory and, a moment later, in the ledger.
+//! Tracks how far each container's log has been sent. Positions are held in memory and written to the ledger
+//! periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +10,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ledger::{self, Ledger, LogDestination, LogProgress};
 
-/// How long progress may be in memory only. What an agent sends again after a crash is what it sent in this time.
+/// Interval between writes of log positions to the ledger. After a crash, the agent resends the events of at most this
+/// interval.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// How far logs were sent to one destination.
+/// The position up to which each container's log has been sent to one destination.
 pub(super) struct Progress {
     ledger: Arc<Ledger>,
     destination: LogDestination,
@@ -22,16 +24,16 @@ pub(super) struct Progress {
 #[derive(Default)]
 struct State {
     by_id: BTreeMap<String, LogProgress>,
-    /// What the ledger does not have yet.
+    /// The ids of containers whose position has not been written to the ledger yet.
     changed: BTreeSet<String>,
-    /// What the ledger has and should not.
+    /// Entries that still have to be deleted from the ledger.
     gone: Vec<LogProgress>,
 }
 
 // === impl Progress ===
 
 impl Progress {
-    /// Of all that is remembered, what is of this destination counts.
+    /// Creates the tracker from the entries in `remembered` that belong to `destination`.
     pub(super) fn new(
         ledger: Arc<Ledger>,
         destination: LogDestination,
@@ -42,7 +44,7 @@ impl Progress {
         Arc::new(Self { ledger, destination, state: Mutex::new(State { by_id, ..State::default() }) })
     }
 
-    /// Keeps the ledger up to date until the shutdown.
+    /// Writes changed positions to the ledger periodically, and once more at shutdown.
     pub(super) async fn keep(self: Arc<Self>, token: CancellationToken) -> Result<(), ledger::Error> {
         while token.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
             self.write().await?;
@@ -50,12 +52,12 @@ impl Progress {
         self.write().await
     }
 
-    /// The moment of the last event of a container that was sent; none before the first.
+    /// Returns the timestamp of a container's last sent event, or `None` if no event has been sent.
     pub(super) fn position_ns(&self, runtime_id: &str) -> Option<i64> {
         self.state.lock().by_id.get(runtime_id).map(|known| known.position_ns).filter(|at| *at > 0)
     }
 
-    /// Whether a container ended and all it wrote was sent.
+    /// Returns whether a container has exited and its whole log has been sent.
     pub(super) fn is_done(&self, runtime_id: &str) -> bool {
         self.state.lock().by_id.get(runtime_id).is_some_and(|known| known.is_done)
     }

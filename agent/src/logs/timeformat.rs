@@ -1,4 +1,5 @@
-//! `awslogs-datetime-format`: from a format of strftime to the pattern of a line that has such a time.
+//! Converts the strftime format in `awslogs-datetime-format` to a regular expression that matches lines with such a
+//! timestamp.
 
 const DAYS: &str = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)";
 const FULL_DAYS: &str = "(?:Monday|Tuesday|Wednesday|Thursday|Friday|Saturday|Sunday)";
@@ -6,9 +7,10 @@ const MONTHS: &str = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)";
 const FULL_MONTHS: &str =
     "(?:January|February|March|April|May|June|July|August|September|October|November|December)";
 
-/// The pattern. Docker puts patterns in the place of directives and takes the rest as the regular expression that it is.
-/// Brackets around a time would be a set of characters there and match nearly every line: they stand for themselves. So does
-/// all of a format that makes no expression.
+/// Returns the regular expression for a format. As in Docker, directives are replaced with patterns and the rest is
+/// treated as a regular expression. Brackets around a timestamp are escaped, because as a character class they would
+/// match nearly every line. If the result is not a valid expression, all text other than directives is matched
+/// literally.
 pub(super) fn pattern(format: &str) -> String {
     let expression = translate(format, |rest, char| {
         let is_around_a_time = match char {
@@ -24,8 +26,8 @@ pub(super) fn pattern(format: &str) -> String {
     translate(format, |_, char| regex::escape(char.encode_utf8(&mut [0; 4])))
 }
 
-/// Puts patterns in the place of directives. What was escaped stays so; `other` says what is made of the rest, and sees what
-/// follows it.
+/// Replaces strftime directives with patterns and preserves backslash escapes. `other` translates every other
+/// character, and also receives the text that follows it.
 fn translate(format: &str, other: impl Fn(&str, char) -> String) -> String {
     let mut pattern = String::new();
     let mut chars = format.chars();
@@ -42,7 +44,8 @@ fn translate(format: &str, other: impl Fn(&str, char) -> String) -> String {
     pattern
 }
 
-/// Source: Docker's awslogs driver, which has these and no others.
+/// Returns the pattern for a strftime directive. Source: Docker's awslogs driver, which supports exactly these
+/// directives.
 const fn of(directive: char) -> Option<&'static str> {
     Some(match directive {
         'a' => DAYS,

@@ -1,9 +1,9 @@
-//! What makes a container in blocking mode wait for its log: it is paused while too much of what it wrote is not read.
+//! Backpressure for blocking log mode: pauses a container while too much of its log is unread.
 //!
-//! The runtime writes down what a container writes as fast as it comes, and lets the oldest go. So whoever reads looks at how much
-//! of that is ahead of him, and has the container paused before something would go. A paused container runs, as far as its
-//! task is concerned. It is resumed when its log was read, before it is stopped, and when the agent ends in order; one whose
-//! agent was killed is resumed by the next.
+//! The runtime writes container output to its files at full speed and discards the oldest data. The agent therefore
+//! monitors the unread backlog and pauses the container before data would be lost. The task treats a paused container
+//! as running. The container is resumed when the backlog has been read, before it is stopped, and when the agent shuts
+//! down gracefully. If the agent is killed, the next agent process resumes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,42 +13,43 @@ use tokio::sync::Mutex;
 use crate::metrics::Metrics;
 use crate::runtime::{Backlog, Error, Runtime, Unread};
 
-/// How often is looked. What a container writes in this time must fit into what is left when it is paused.
+/// Interval between checks of the log backlog. A container's output during this interval must fit into the space that
+/// is left at the pause threshold.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// A container is paused when more of its log than this part is not read.
+/// A container is paused when its unread log exceeds the runtime's log capacity divided by this number.
 const PAUSE_AT_ONE_IN: u64 = 4;
-/// And resumed when it is less than this part.
+/// A container is resumed when its unread log falls to the runtime's log capacity divided by this number.
 const RESUME_AT_ONE_IN: u64 = 16;
 
-/// The valve of one container.
+/// Pauses and resumes one container according to its log backlog.
 pub(super) struct Valve {
     runtime: Arc<dyn Runtime>,
     runtime_id: String,
     metrics: Arc<Metrics>,
-    /// Held while the runtime is told something: a container that is stopped is never paused after that.
+    /// Locked during pause and resume calls, so that a container is never paused after its stop has begun.
     state: Mutex<State>,
 }
 
 struct State {
     position: Position,
-    /// The container is stopped, or the agent ends: it is not paused again.
+    /// Whether the container is stopping or the agent is shutting down. If so, the container is not paused again.
     is_over: bool,
-    /// It was said that it is paused.
+    /// Whether the warning about pausing the container has been logged.
     is_told: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Position {
-    /// The agent has just begun: an earlier one may have paused it.
+    /// The container may be paused, for example by a previous agent process.
     Unknown,
     Open,
     Shut,
 }
 
-/// What is to be done; none if it is as it should be.
+/// Returns the position that the valve should move to, or `None` if no change is needed.
 fn decide(position: Position, unread: Option<Unread>) -> Option<Position> {
-    // Where nobody can tell, nothing would ever resume it.
+    // Treat an unknown backlog as empty. Otherwise a paused container would never be resumed.
     let Unread { bytes, most_bytes } = unread.unwrap_or_default();
     let wanted = if bytes > most_bytes / PAUSE_AT_ONE_IN {
         Position::Shut
@@ -68,11 +69,11 @@ impl Valve {
         Arc::new(Self { runtime, runtime_id, metrics, state: Mutex::new(state) })
     }
 
-    /// Pauses and resumes, until it is dropped.
+    /// Polls the backlog and pauses or resumes the container, until the future is dropped.
     pub(super) async fn watch(&self, backlog: &Backlog) {
         loop {
             tokio::time::sleep(LOOK).await;
-            // One that an earlier agent paused stays so until it is known what is ahead.
+            // A container that a previous agent process paused stays paused until its backlog can be measured.
             if backlog.is_asked() {
                 self.regulate(backlog.unread().await).await;
             }
@@ -88,7 +89,8 @@ impl Valve {
         }
     }
 
-    /// The container is about to be stopped, or nobody looks after it any more.
+    /// Resumes the container and disables further pauses. Called before the container is stopped, and when the agent
+    /// shuts down.
     pub(super) async fn end(&self) {
         let mut state = self.state.lock().await;
         state.is_over = true;
@@ -98,7 +100,7 @@ impl Valve {
     }
 
     async fn shut(&self, state: &mut State) {
-        // Should nobody wait for the answer.
+        // The container's state is unknown if this future is dropped before the runtime responds.
         state.position = Position::Unknown;
         match self.runtime.pause(&self.runtime_id).await {
             Ok(()) => {
@@ -110,7 +112,7 @@ impl Valve {
                     );
                 }
             }
-            // It may have ended.
+            // The container may have exited.
             Err(error) => {
                 tracing::debug!(runtime_id = self.runtime_id, %error, "cannot pause a container");
             }

@@ -9,7 +9,7 @@ use berth_proto::agent::v1 as wire;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Aliases {
     networks: Vec<wire::AliasNetwork>,
-    /// Indexes into `networks`.
+    /// For each client address, the indexes of its networks in `networks`.
     clients: BTreeMap<Ipv4Addr, Vec<usize>>,
 }
 
@@ -26,8 +26,8 @@ impl Aliases {
         Self { networks: networks.to_vec(), clients }
     }
 
-    /// The addresses of a name, given with or without the client's search domain. A task's own name resolves to its own address, so that it
-    /// can bind to it.
+    /// Returns the addresses of a name, which may include the client's search domain. A task's own name resolves to its
+    /// own address, so that the task can bind to it.
     pub(super) fn resolve(&self, name: &str, client: Ipv4Addr) -> Option<BTreeSet<Ipv4Addr>> {
         let networks = self.clients.get(&client)?.iter().filter_map(|index| self.networks.get(*index));
         let (own, mut found) = (client.to_string(), BTreeSet::new());

@@ -1,4 +1,4 @@
-//! From a question to its answer, as far as it is known here. Pure.
+//! Builds DNS responses from the local table. Does no I/O.
 
 use std::net::Ipv4Addr;
 
@@ -12,40 +12,42 @@ use domain::rdata::{A, Aaaa, AllRecordData, Cname, Soa, Srv};
 use super::hosted::Found;
 use super::table::{Entry, Instance, Known, Table, Zone};
 
-/// Instances that are told at a time. Source: Cloud Map guide, "MULTIVALUE".
+/// Maximum number of instances in one DNS response. Source: Cloud Map guide, "MULTIVALUE".
 const TOLD: usize = 8;
-/// What every program can take, and what networks carry in one piece. Source: RFC 1035, section 4.2.1, and DNS flag day 2020.
+/// Bounds for UDP responses: every client accepts `LEAST_BYTES`, and `MOST_BYTES` avoids IP fragmentation. Source: RFC
+/// 1035, section 4.2.1, and DNS flag day 2020.
 const LEAST_BYTES: usize = 512;
 const MOST_BYTES: u16 = 1_232;
-/// An OPT record without options. Source: RFC 6891, section 6.1.2.
+/// The size of an OPT record without options. Source: RFC 6891, section 6.1.2.
 const OPT_BYTES: usize = 11;
 
-/// A name that is in no zone is one by itself.
+/// The zone settings for a name that belongs to no zone and is treated as its own zone.
 const ALONE: Zone = Zone { ttl_s: 5, is_shared: false };
 
-/// What becomes of a question.
+/// The result of looking up a DNS query in the local table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// This is the answer.
+    /// The encoded response to send to the client.
     Said(Vec<u8>),
-    /// Others know.
+    /// The query must be forwarded to the upstream servers.
     Elsewhere,
-    /// It is found by another name: that is asked for, and what comes of it is told with it.
+    /// A CNAME record. Its target must be resolved, and the target's records are returned with it.
     Alias {
-        /// The other name.
+        /// The target of the CNAME record.
         name: String,
-        /// For how many seconds it may be remembered.
+        /// The TTL of the CNAME record, in seconds.
         ttl_s: u32,
     },
-    /// A Route 53 alias: the records of this other name are returned as its own.
+    /// A Route 53 alias: the records of this target name are returned under the queried name.
     Target(String),
-    /// It is no question.
+    /// The message is not a valid query, and gets no response.
     Nothing,
 }
 
 type Builder = StaticCompressor<Vec<u8>>;
 
-/// Answers from the table. `chance` orders instances; `limit` is what can be sent in one piece whatever the program says, over TCP.
+/// Looks up a query in the table. `chance` is a random number that selects and orders the instances. `limit` is the
+/// maximum response size for TCP. If it is `None`, the client's UDP limit applies.
 pub(super) fn answer(
     question: &[u8],
     (table, has_proxy): (&Table, bool),
@@ -71,7 +73,8 @@ pub(super) fn answer(
         Known::Missing => return said(nothing(&message, Rcode::NXDOMAIN, (domain, zone))),
     };
     let Some(entry) = entry else { return said(nothing(&message, Rcode::NOERROR, (domain, zone))) };
-    // Whoever takes part in Service Connect is reached over the proxy of this host, as long as there is one.
+    // Service Connect names resolve to this host's proxy endpoint, as long as a proxy is running or the relay is
+    // needed.
     let through = entry.endpoint.filter(|_| has_proxy || entry.needs_relay()).map(Instance::standing);
     let told = through.as_ref().map_or_else(|| chosen(&entry, chance), |one| vec![one]);
     if entry.is_shared && told.is_empty() {
@@ -91,7 +94,7 @@ pub(super) fn answer(
     }
 }
 
-/// The response to a query for a network alias that this client can see.
+/// Returns the response if the query is for a network alias that this client can see.
 pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Option<Vec<u8>> {
     let message = Message::from_octets(question).ok()?;
     let is_query = !message.header().qr() && message.header().opcode() == Opcode::QUERY;
@@ -108,7 +111,7 @@ pub(super) fn for_client(question: &[u8], table: &Table, client: Ipv4Addr) -> Op
     Some(finish(&message, builder.additional()))
 }
 
-/// The response from a hosted zone. Names of services and of load balancers come first.
+/// Looks up a query in the Route 53 hosted zones. Names of services and load balancers take precedence.
 pub(super) fn from_hosted_zones(
     question: &[u8],
     (table, client): (&Table, Ipv4Addr),
@@ -144,7 +147,7 @@ pub(super) fn from_hosted_zones(
     Some(Reply::Said(finish(&message, builder.additional())))
 }
 
-/// The response for a Route 53 alias, from the response for its target.
+/// Builds the response for a Route 53 alias from the response for its target.
 pub(super) fn flattened(question: &[u8], found: Option<&[u8]>) -> Vec<u8> {
     let Ok(message) = Message::from_octets(question) else { return Vec::new() };
     let flatten = || -> Option<Vec<u8>> {
@@ -162,7 +165,7 @@ pub(super) fn flattened(question: &[u8], found: Option<&[u8]>) -> Vec<u8> {
     flatten().or_else(|| error(&message, Rcode::SERVFAIL).ok()).unwrap_or_default()
 }
 
-/// The question that leads on from an alias.
+/// Builds the query for `name`, the target of an alias, with the id and record type of the original query.
 pub(super) fn follow(question: &[u8], name: &str) -> Option<Vec<u8>> {
     let message = Message::from_octets(question).ok()?;
     let asked = message.sole_question().ok()?;
@@ -174,13 +177,13 @@ pub(super) fn follow(question: &[u8], name: &str) -> Option<Vec<u8>> {
     Some(builder.finish())
 }
 
-/// The answer to a question whose name is an alias, from the answer for the other name.
+/// Builds the response for a CNAME record from the response for its target.
 pub(super) fn joined(question: &[u8], alias: (&str, u32), found: Option<&[u8]>) -> Vec<u8> {
     let Ok(message) = Message::from_octets(question) else { return Vec::new() };
     let join = || -> Option<Vec<u8>> {
         let asked = message.sole_question().ok()?;
         let (name, ttl_s) = (alias.0.parse::<Name<Vec<u8>>>().ok()?, alias.1);
-        // The outcome is that of the last name in the chain. Source: RFC 6604, section 3.
+        // The response code is that of the last name in the CNAME chain. Source: RFC 6604, section 3.
         let found =
             if asked.qtype() == Rtype::CNAME { None } else { Some(Message::from_octets(found?).ok()?) };
         let mut builder =
@@ -198,7 +201,8 @@ pub(super) fn joined(question: &[u8], alias: (&str, u32), found: Option<&[u8]>) 
     join().or_else(|| error(&message, Rcode::SERVFAIL).ok()).unwrap_or_default()
 }
 
-/// The response itself, or a truncated one that makes the client retry over TCP.
+/// Returns the response if it fits the client's UDP limit, or else a truncated response that makes the client retry
+/// over TCP.
 pub(super) fn fit_datagram(question: &[u8], response: Vec<u8>) -> Option<Vec<u8>> {
     let message = Message::from_octets(question).ok()?;
     if response.len() <= datagram_bytes(&message) {
@@ -214,7 +218,7 @@ fn datagram_bytes(message: &Message<&[u8]>) -> usize {
     message.opt().map_or(0, |opt| usize::from(opt.udp_payload_size().min(MOST_BYTES))).max(LEAST_BYTES)
 }
 
-/// That nobody could be asked.
+/// Builds a SERVFAIL response, for a query that no upstream server responded to.
 pub(super) fn failed(question: &[u8]) -> Option<Vec<u8>> {
     error(&Message::from_octets(question).ok()?, Rcode::SERVFAIL).ok()
 }
@@ -223,7 +227,7 @@ fn said(answer: Result<Vec<u8>, PushError>) -> Reply {
     answer.map_or(Reply::Nothing, Reply::Said)
 }
 
-/// Those that are told this time: the healthy ones, or all where none is.
+/// Picks the instances for one response at random: from the healthy instances, or from all if none is healthy.
 pub(super) fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
     let any_well = entry.instances.iter().any(|instance| !instance.is_ill);
     let mut found: Vec<&Instance> =
@@ -231,7 +235,7 @@ pub(super) fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
     let most = if entry.is_weighted { 1 } else { TOLD }.min(found.len());
     let mut chance = chance;
     for place in 0..most {
-        // The rest of a number that is divided is as good as another one.
+        // The remainder picks an instance, and the quotient is reused as the next random number.
         let left = u64::try_from(found.len() - place).unwrap_or(1);
         found.swap(place, place + usize::try_from(chance % left).unwrap_or(0));
         chance = (chance / left) ^ chance.rotate_left(23);
@@ -240,7 +244,7 @@ pub(super) fn chosen(entry: &Entry, chance: u64) -> Vec<&Instance> {
     found
 }
 
-/// The records of a type; none where the name has no such.
+/// Builds a response with the records of type `kind`. Returns `None` if the name has no such records.
 fn records(
     message: &Message<&[u8]>,
     kind: Rtype,
@@ -285,7 +289,7 @@ fn records(
         for one in told {
             let Some(owner) = instance_name(one, name) else { continue };
             let ttl = Ttl::from_secs(entry.longest_ttl_s());
-            // What has no room here is asked for.
+            // Additional records that do not fit are omitted. The client can query them separately.
             let _ = one.v4.map(|address| builder.push((&owner, ttl, A::new(address))));
             let _ = one.v6.map(|address| builder.push((&owner, ttl, Aaaa::new(address))));
         }
@@ -294,12 +298,12 @@ fn records(
     Ok(Some(finish(message, builder)))
 }
 
-/// An instance has a name of its own, below the one that it is found under.
+/// Returns an instance's own DNS name: its id followed by the service's name.
 fn instance_name(instance: &Instance, name: &str) -> Option<Name<Vec<u8>>> {
     format!("{}.{name}", instance.id).parse().ok()
 }
 
-/// That there is no such record, and for how long that may be remembered.
+/// Builds a negative response, with an SOA record that says how long it may be cached.
 fn nothing(
     message: &Message<&[u8]>,
     code: Rcode,
@@ -308,7 +312,7 @@ fn nothing(
     let mut builder = begin(message, code)?.authority();
     if let Ok(domain) = domain.parse::<Name<Vec<u8>>>() {
         let ttl = Ttl::from_secs(zone.ttl_s);
-        // Nobody copies the zone: its numbers mean nothing.
+        // The zone is never transferred, so its serial number and timers are arbitrary.
         let serial = Serial(1);
         let soa = Soa::new(domain.to_vec(), domain.to_vec(), serial, Ttl::HOUR, Ttl::HOUR, Ttl::HOUR, ttl);
         builder.push((domain, ttl, soa))?;
@@ -329,7 +333,7 @@ fn begin(message: &Message<&[u8]>, code: Rcode) -> Result<AnswerBuilder<Builder>
     Ok(builder)
 }
 
-/// Whoever speaks EDNS hears that it is understood.
+/// Finishes a response, adding an OPT record if the query used EDNS.
 fn finish(message: &Message<&[u8]>, mut builder: AdditionalBuilder<Builder>) -> Vec<u8> {
     if message.opt().is_some() {
         let _ = builder.opt(|opt| {

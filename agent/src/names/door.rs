@@ -1,6 +1,7 @@
-//! How an agent speaks with the process that answers for names: over a socket in a folder that nobody else can enter.
+//! The control protocol between the agent and the resolver process, over a Unix socket in a private directory.
 //!
-//! A message is a letter, a length and what it is about; the answer is the process's number. Who takes its place gets its sockets with that.
+//! A request is a one-letter verb, a length and a payload. The response is the resolver's process id. A resolver that
+//! takes over also receives the listening sockets with the response.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
@@ -18,23 +19,24 @@ use rustix::net::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-/// Here is the whole table.
+/// The verb of a request that replaces the whole DNS table.
 pub(super) const TABLE: u8 = b't';
-/// Here is what changed.
+/// The verb of a request that carries an incremental update.
 pub(super) const UPDATE: u8 = b'u';
-/// Who is there?
+/// The verb of a request that only queries the resolver's process id.
 const QUESTION: u8 = b'q';
-/// Another takes over.
+/// The verb with which a new resolver process requests the listening sockets.
 pub(super) const SUCCESSION: u8 = b's';
 
-/// How long an answer may take.
+/// The timeout for a request on the control socket.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// More than the names of the largest region.
+/// The maximum payload size, which exceeds the DNS table of the largest region.
 const BYTES: usize = 64 << 20;
 
 const NAME: &str = "names.sock";
 
-/// Where it is, as long as this is kept. The path of a socket has at most 108 bytes, and that of a folder may have more: it begins at the open one.
+/// A path to the control socket that is valid while this value exists. Socket paths are limited to 108 bytes and the
+/// directory's path may be longer, so the path goes through an open descriptor of the directory.
 pub(super) struct Place {
     _folder: File,
     pub(super) path: PathBuf,
@@ -46,17 +48,17 @@ pub(super) fn place(folder: &Path) -> io::Result<Place> {
     Ok(Place { _folder: folder, path })
 }
 
-/// Whether agents still find a way in: their folder may be gone.
+/// Returns whether the control socket still exists. The agent's directory may have been deleted.
 pub(super) fn is_there(folder: &Path) -> bool {
     folder.join(NAME).exists()
 }
 
-/// Gives the process the table.
+/// Sends the whole DNS table to the resolver process.
 pub(super) async fn tell(folder: &Path, table: &[u8]) -> io::Result<()> {
     ask(folder, TABLE, table).await.map(drop)
 }
 
-/// Gives the process updates of the table, in order.
+/// Sends table updates to the resolver process, in order.
 pub(super) async fn update(folder: &Path, updates: &[Vec<u8>]) -> io::Result<()> {
     for update in updates {
         ask(folder, UPDATE, update).await?;
@@ -64,7 +66,7 @@ pub(super) async fn update(folder: &Path, updates: &[Vec<u8>]) -> io::Result<()>
     Ok(())
 }
 
-/// The number of the process that is there.
+/// Returns the process id of the running resolver, or `None` if no resolver responds.
 pub(super) async fn process(folder: &Path) -> Option<u32> {
     ask(folder, QUESTION, &[]).await.ok()
 }
@@ -82,7 +84,7 @@ async fn ask(folder: &Path, verb: u8, content: &[u8]) -> io::Result<u32> {
     timeout(PATIENCE, talk).await?
 }
 
-/// The next message of somebody who came.
+/// Reads a request from a connection, and returns its verb and payload.
 pub(super) async fn hear(stream: &mut tokio::net::UnixStream) -> io::Result<(u8, Vec<u8>)> {
     let talk = async {
         let verb = stream.read_u8().await?;
@@ -94,12 +96,12 @@ pub(super) async fn hear(stream: &mut tokio::net::UnixStream) -> io::Result<(u8,
     timeout(PATIENCE, talk).await?
 }
 
-/// Answers with the number of this process.
+/// Responds with the id of this process.
 pub(super) async fn answer(stream: &mut tokio::net::UnixStream) -> io::Result<()> {
     stream.write_u32(std::process::id()).await
 }
 
-/// Answers a successor, with the sockets.
+/// Passes the listening sockets to the resolver process that is taking over.
 pub(super) fn hand_over(
     stream: tokio::net::UnixStream,
     datagrams: &tokio::net::UdpSocket,
@@ -116,7 +118,8 @@ pub(super) fn hand_over(
     Ok(())
 }
 
-/// The sockets of the process that is there, which ends with that; an error where there is none.
+/// Takes over the listening sockets of the running resolver, which then exits. Returns an error if no resolver is
+/// running.
 pub(super) fn succeed(folder: &Path) -> io::Result<(UdpSocket, TcpListener)> {
     let mut stream = UnixStream::connect(&place(folder)?.path)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -132,7 +135,7 @@ pub(super) fn succeed(folder: &Path) -> io::Result<(UdpSocket, TcpListener)> {
     let mut sockets = rights.flatten();
     let mut next = || sockets.next().ok_or_else(|| io::Error::other("no sockets were received"));
     let (datagrams, connections): (OwnedFd, OwnedFd) = (next()?, next()?);
-    // It closes this when it is gone.
+    // Wait until the old resolver closes the connection.
     let _ = stream.read(&mut [0]);
     Ok((datagrams.into(), connections.into()))
 }

@@ -1,4 +1,4 @@
-//! What has to hold for any question. Asked by a target of `fuzz/`, and by a test.
+//! Properties that must hold for any DNS query. Checked by a target in `fuzz/` and by a test.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ fn table() -> Table {
     })
 }
 
-/// Whatever is asked, what comes back can be read, belongs to it, and is no longer than it may be. Gives whether there is an answer.
+/// Asserts that the response to arbitrary bytes can be parsed, has the query's id and respects the size limit. Returns
+/// whether there was a response.
 pub fn question(bytes: &[u8], chance: u64) -> bool {
     let _ = failed(bytes);
     let table = table();

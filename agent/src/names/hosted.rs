@@ -1,6 +1,7 @@
-//! The records of Route 53's hosted zones. Pure.
+//! Looks up records in Route 53 hosted zones. Does no I/O.
 //!
-//! A private zone is the whole truth for its VPCs. A public zone may be served elsewhere too, so what it lacks is forwarded.
+//! A private zone is authoritative for its VPCs. A public zone may also be served elsewhere, so queries for records
+//! that it lacks are forwarded.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -10,26 +11,26 @@ use domain::base::Rtype;
 
 use super::table::suffixes;
 
-/// Multivalue record sets in a response. Source: Route 53 guide, "Multivalue answer routing".
+/// Maximum number of multivalue record sets in a response. Source: Route 53 guide, "Multivalue answer routing".
 const MULTIVALUE: usize = 8;
 
-/// See the module.
+/// The index of hosted zones and their records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Hosted {
-    /// By domain.
+    /// The zones, by domain.
     zones: BTreeMap<String, Vec<Zone>>,
-    /// The VPC of each of this host's tasks that has an address. It is empty for the default VPC.
+    /// The VPC id for each task address on this host. The id is empty for the default VPC.
     clients: BTreeMap<Ipv4Addr, String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct Zone {
     vpc_ids: Vec<String>,
-    /// A name that only has names below it has an entry without records.
+    /// The record sets, by name. A name that exists only as the parent of other names has an empty entry.
     names: BTreeMap<String, Vec<wire::HostedRecord>>,
 }
 
-/// What the hosted zones say to a query.
+/// The result of a lookup in the hosted zones.
 #[derive(Debug, PartialEq)]
 pub(super) enum Found<'a> {
     /// Record sets of the queried type, or a CNAME record, or an alias.
@@ -64,7 +65,8 @@ impl Hosted {
         Self { zones, clients: clients.collect() }
     }
 
-    /// None if others have to be asked.
+    /// Looks up a name in the zones that the client can see. Returns `None` if the hosted zones do not settle the
+    /// query.
     pub(super) fn find(&self, name: &str, kind: Rtype, client: Ipv4Addr, chance: u64) -> Option<Found<'_>> {
         let vpc_id = self.clients.get(&client).map(String::as_str);
         let candidates = || {
@@ -81,7 +83,8 @@ impl Hosted {
         if kind == Rtype::NS || kind == Rtype::SOA {
             return None;
         }
-        // A task in its host's network is in the default VPC, and also sees the records of all others.
+        // A task that uses the host's network is in the default VPC, and also sees the private records of all other
+        // VPCs.
         let private = candidates().filter(|(_, zone)| vpc_id.is_none() && !zone.vpc_ids.is_empty());
         private.chain(candidates().filter(|(_, zone)| zone.vpc_ids.is_empty())).find_map(|(domain, zone)| {
             let sets = zone.sets(name)?;
@@ -98,7 +101,8 @@ impl Hosted {
 // === impl Zone ===
 
 impl Zone {
-    /// Those of the name, or of the wildcard below its closest existing ancestor. Source: RFC 4592, section 3.3.1.
+    /// Returns the record sets of the name, or those of the wildcard below its closest existing ancestor. Source: RFC
+    /// 4592, section 3.3.1.
     fn sets(&self, name: &str) -> Option<&[wire::HostedRecord]> {
         let closest = suffixes(name).find(|suffix| self.names.contains_key(*suffix))?;
         let found =
@@ -111,7 +115,7 @@ fn code(kind: Rtype) -> u32 {
     kind.to_int().into()
 }
 
-/// The record sets for one response, by their routing policy.
+/// Selects the record sets for one response according to their routing policy.
 fn select(sets: &[wire::HostedRecord], kind: Rtype, chance: u64) -> Option<Vec<&wire::HostedRecord>> {
     let mut fitting: Vec<_> =
         sets.iter().filter(|set| [kind, Rtype::CNAME].map(code).contains(&set.kind)).collect();
@@ -124,7 +128,7 @@ fn select(sets: &[wire::HostedRecord], kind: Rtype, chance: u64) -> Option<Vec<&
                 point < sum
             })?
         }
-        // If all weights are 0, all count the same.
+        // If all weights are 0, all record sets are equally likely.
         None => usize::try_from(chance.checked_rem(u64::try_from(fitting.len()).ok()?)?).ok()?,
     };
     fitting.rotate_left(first);
@@ -179,7 +183,7 @@ mod tests {
 
     #[test]
     fn what_a_name_means_depends_on_the_vpc_of_the_client() {
-        // The third client is in its host's network.
+        // The third client uses the host's network.
         let rows = [
             ("db", Rtype::A, ["own", "forwarded", "own"]),
             ("www", Rtype::A, ["missing", "public", "public"]),

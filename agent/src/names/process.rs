@@ -1,4 +1,4 @@
-//! The process that answers for names.
+//! The DNS resolver process, which runs separately from the agent.
 
 use std::ffi::OsString;
 use std::io;
@@ -18,35 +18,36 @@ use super::serve::{Resolver, Sockets};
 use super::{door, redirect, relay};
 use crate::endpoint::{ADDRESS, NAMES_PORT, standby};
 
-/// The first argument of the agent's program, when it is to be this.
+/// The first argument that makes the agent binary run as the resolver.
 pub const COMMAND: &str = "names";
-/// How often it is looked whether somebody still needs this.
+/// Interval between checks that the resolver's address and control socket still exist.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Where the table is kept.
+/// Returns the path of the file that stores the DNS table.
 pub(super) fn path(folder: &Path) -> PathBuf {
     folder.join("names")
 }
 
-/// The table that is kept.
+/// Loads the stored DNS table. Returns an empty table if the file is missing or invalid.
 pub(super) fn recall(folder: &Path) -> wire::Names {
     let kept = std::fs::read(path(folder)).ok();
     kept.and_then(|bytes| wire::Names::read(&bytes).ok()).unwrap_or_default()
 }
 
-/// By which agents of one host know that somebody answers for their deployment. It belongs to the network, as the address does.
+/// Returns the abstract socket address that a resolver binds to show the host's agents that it serves their
+/// installation. Like the resolver's IP address, it is scoped to the network namespace.
 fn sign(deployment: &str) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(format!("berth-names/{deployment}"))
 }
 
-/// Whether somebody does.
+/// Returns whether a resolver on this host serves the installation.
 pub(super) fn is_served(deployment: &str) -> bool {
     let asked = || UnixDatagram::unbound()?.connect_addr(&sign(deployment)?);
     asked().is_ok()
 }
 
-/// Answers for names, with a table that is in the folder of the first argument, for the deployment of the second. Ends when another takes its
-/// place, or its address or its folder is gone.
+/// Runs the resolver. The arguments are the directory of the DNS table and the installation's id. Exits when another
+/// resolver takes over, or when its IP address or its directory is removed.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> io::Result<()> {
     let mut arguments = arguments.into_iter();
     let missing = || io::Error::other("names FOLDER DEPLOYMENT");
@@ -63,13 +64,13 @@ async fn answer(folder: &Path, deployment: &str) -> io::Result<()> {
     };
     let sockets = Arc::new(Sockets::new(datagrams, connections)?);
     let place = door::place(folder)?;
-    // Nobody is behind it any more.
+    // Remove the previous resolver's socket file, which is no longer served.
     let _ = std::fs::remove_file(&place.path);
     let door = UnixListener::bind(&place.path)?;
     let _sign = sign(deployment).and_then(|sign| UnixDatagram::bind_addr(&sign));
     let resolver = Resolver::new(&recall(folder), Entropy::system());
     tokio::select! {
-        // Cancel-safe, all of them: what is not answered is asked again, or of the successor.
+        // All branches are cancel-safe: clients retry unanswered queries, with this resolver or the next one.
         never = Arc::clone(&resolver).serve(Arc::clone(&sockets)) => match never {},
         never = redirect::keep(NAMES_PORT) => match never {},
         () = end_of_address() => {
@@ -77,7 +78,7 @@ async fn answer(folder: &Path, deployment: &str) -> io::Result<()> {
             remove_detours().await;
             Ok(())
         }
-        // The rules are those of whoever comes next.
+        // Leave the port 53 redirect in place for the next resolver.
         () = end_of_folder(folder) => {
             remove_detours().await;
             Ok(())
@@ -93,7 +94,7 @@ async fn answer(folder: &Path, deployment: &str) -> io::Result<()> {
     }
 }
 
-/// Removes the rules that lead TCP connections to this process.
+/// Removes the rules that redirect TCP connections to this process.
 async fn remove_detours() {
     relay::remove().await;
     standby::switch(false).await;
@@ -104,7 +105,8 @@ fn take() -> io::Result<(UdpSocket, TcpListener)> {
     Ok((UdpSocket::bind(place)?, TcpListener::bind(place)?))
 }
 
-/// Takes what agents say, until somebody comes to take over.
+/// Applies tables and updates from the agent until a new resolver requests to take over. Returns that resolver's
+/// connection.
 async fn follow(door: &UnixListener, resolver: &Resolver) -> tokio::net::UnixStream {
     loop {
         let Ok((mut stream, _)) = door.accept().await else { continue };
@@ -121,7 +123,7 @@ async fn follow(door: &UnixListener, resolver: &Resolver) -> tokio::net::UnixStr
     }
 }
 
-/// Whoever takes the address away wants no answers.
+/// Completes when the resolver's IP address is removed from the host, which is the signal to exit.
 async fn end_of_address() {
     loop {
         tokio::time::sleep(LOOK_PERIOD).await;
@@ -132,7 +134,8 @@ async fn end_of_address() {
     }
 }
 
-/// The agent will not come back to a folder that is gone, and another of this host may want the port.
+/// Completes when the agent's directory is deleted. That agent will not return, and another agent on this host may need
+/// the port.
 async fn end_of_folder(folder: &Path) {
     while door::is_there(folder) {
         tokio::time::sleep(LOOK_PERIOD).await;

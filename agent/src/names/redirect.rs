@@ -1,7 +1,7 @@
-//! Port 53 of the address leads to the one that is listened on, both ways.
+//! Translates between port 53 of the resolver's address and the port that the resolver listens on, in both directions.
 //!
-//! Packets are changed one by one and not tracked: two questions that a program sends at a time from one port, one for each kind of address, are
-//! one connection to the kernel's tracking, which loses the second when both are new.
+//! Packets are rewritten statelessly, without connection tracking. Clients send the A and AAAA queries at the same time
+//! from one port. Conntrack treats them as one connection, and drops the second packet when both are new.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use crate::endpoint::ADDRESS;
 use crate::program::run;
 
-/// A table of our own, so that it can be replaced and taken away as a whole.
+/// A dedicated nftables table, so that it can be replaced and deleted as a whole.
 const TABLE: &str = "berth-names";
-/// Where programs ask. Source: RFC 1035, section 4.2.
+/// The port that DNS clients query. Source: RFC 1035, section 4.2.
 const STANDARD_PORT: u16 = 53;
-/// How often it is looked whether somebody wiped it.
+/// Interval between checks that the redirect rules still exist.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// Makes the table, and makes it again whenever it is gone, for ever.
+/// Creates the nftables table, and recreates it whenever its rules are missing. Never returns.
 pub(super) async fn keep(port: u16) -> Infallible {
     let mut ticks = tokio::time::interval(LOOK_PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -26,23 +26,24 @@ pub(super) async fn keep(port: u16) -> Infallible {
         if listing.is_ok_and(|listing| is_whole(&listing, port)) {
             continue;
         }
-        // Where that is not possible the agent has no endpoint, and has not started this process.
+        // Errors are ignored: on a host where `nft` does not work, the agent has no task endpoint and does not start
+        // this process.
         let _ = run("nft", &["-f", "-"], &script(port)).await;
     }
 }
 
-/// Takes it away; it is no error when it is not there.
+/// Deletes the nftables table, if it exists.
 pub(super) async fn remove() {
     let _ = run("nft", &["delete", "table", "ip", TABLE], "").await;
 }
 
-/// Whether all rules are in the table as it is listed.
+/// Returns whether the listing of the table contains all redirect rules.
 fn is_whole(listing: &str, port: u16) -> bool {
     let count = |rule: String| listing.matches(&rule).count();
     count(format!("dport set {port}")) == 4 && count(format!("sport set {STANDARD_PORT}")) == 2
 }
 
-/// The table, whatever was there before.
+/// Returns the `nft` script that creates the table, replacing any previous version.
 fn script(port: u16) -> String {
     let toward = |protocol| {
         format!(

@@ -1,7 +1,8 @@
-//! Service Connect while this host has no working proxy.
+//! Relays Service Connect traffic while this host has no working proxy.
 //!
 //! New connections to the endpoints are diverted here and relayed to a task, so dynamic ports and cached addresses keep
-//! working. The relay admits the same clients as the proxy. Endpoints with TLS come without instances and are never relayed.
+//! working. The relay admits the same clients as the proxy. Endpoints with TLS come without instances and are never
+//! relayed.
 
 use std::convert::Infallible;
 use std::io;
@@ -27,20 +28,20 @@ use crate::detour::Detour;
 use crate::endpoint::NAMES_PORT;
 use crate::limits::RELAYED_CONNECTIONS;
 
-/// The same reserved port as the resolver's, at another address of this host.
+/// The redirect to the relay, which listens on the resolver's reserved port at another address of this host.
 const DETOUR: Detour = Detour { table: "berth-relay", port: NAMES_PORT };
-/// How long the proxy may be absent or unresponsive before the relay takes over. A restart is shorter.
+/// How long the proxy may be absent or unresponsive before the relay takes over. Longer than a restart of the proxy.
 const TAKEOVER: Duration = Duration::from_secs(3);
 /// The pause between two checks of the proxy, and after a failure to listen.
 const POLL: Duration = Duration::from_millis(500);
-/// How often active rules are written again, in case a firewall reload removed them.
+/// How often the relay's redirect rules are rewritten while active, in case a firewall reload removed them.
 const REFRESH: Duration = Duration::from_secs(10);
-/// How long a task may take to accept before the next is tried. Allows one retransmitted SYN.
+/// How long a task may take to accept a connection before the next task is tried. Allows one retransmitted SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Idle time before the kernel probes a peer.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
-/// Diverts the endpoints whenever the proxy fails its health check.
+/// Diverts the Service Connect endpoints to the relay whenever the proxy fails its health check.
 pub(super) async fn watch_proxy(resolver: &Resolver, deployment: &str) -> Infallible {
     let (mut healthy_at, mut applied, mut applied_at) = (None, None, Instant::now());
     loop {
@@ -59,7 +60,7 @@ pub(super) async fn watch_proxy(resolver: &Resolver, deployment: &str) -> Infall
     }
 }
 
-/// Removes the rules.
+/// Removes the rules that divert connections to the relay.
 pub(super) async fn remove() {
     DETOUR.set(&[]).await;
 }
@@ -97,7 +98,7 @@ async fn relay(resolver: &Resolver, mut client: TcpStream, peer: Ipv4Addr) -> io
     Ok(())
 }
 
-/// The tasks to try for a client, in random order; none if it may not connect.
+/// Returns the tasks to try for a client, in random order. The list is empty if the client may not connect.
 fn targets(resolver: &Resolver, endpoint: (Ipv4Addr, u16), peer: Ipv4Addr) -> Vec<(Ipv4Addr, u16)> {
     let table = resolver.table();
     let entry = table

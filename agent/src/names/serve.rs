@@ -1,4 +1,4 @@
-//! The sockets on which tasks ask, over UDP and over TCP.
+//! Serves DNS queries from tasks over UDP and TCP.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,38 +19,39 @@ use super::answer::{self, Reply};
 use super::table::Table;
 use super::upstream::{Upstream, read_one, write};
 
-/// Questions that others are asked at a time, and connections; more wait, and those that come over UDP are lost: whoever asked asks again.
+/// Maximum numbers of concurrently forwarded UDP queries and of TCP connections. Further connections wait. Further UDP
+/// queries are dropped, and the client retries them.
 const QUESTIONS: usize = 1_024;
 const CONNECTIONS: usize = 256;
-/// How long a connection may be silent.
+/// The idle timeout of a TCP connection.
 const SILENCE: Duration = Duration::from_secs(10);
-/// How long what was asked before a successor came may take.
+/// How long queries in progress may take to finish after a new resolver has taken over.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Aliases that lead to others.
+/// Maximum length of a chain of aliases.
 const ALIASES: usize = 4;
-/// Whatever fits into a message over TCP.
+/// Maximum size of a response over TCP.
 const WHOLE: usize = 65_000;
-/// More than any question has.
+/// Size of the receive buffer, which is larger than any query.
 const BYTES: usize = 4_096;
-/// How soon it is tried again to accept a connection.
+/// Delay before retrying after a failure to accept a connection.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Where tasks ask.
+/// The UDP and TCP sockets that receive DNS queries.
 pub(super) struct Sockets {
     pub(super) datagrams: UdpSocket,
     pub(super) connections: TcpListener,
 }
 
-/// Answers them.
+/// The DNS server: resolves queries from its table, or forwards them upstream.
 pub(super) struct Resolver {
     table: RwLock<Arc<Table>>,
-    /// Whether what is meant for names has somebody to take it.
+    /// Whether this host has a working proxy to accept traffic for the endpoint addresses.
     pub(super) has_proxy: AtomicBool,
     upstream: Upstream,
     pub(super) entropy: Entropy,
     questions: Arc<Semaphore>,
     connections: Arc<Semaphore>,
-    /// Where what is under way is at home.
+    /// Tracks the queries and connections in progress, so that they can be drained.
     pub(super) scope: Shutdown,
 }
 
@@ -89,22 +90,22 @@ impl Resolver {
         Arc::clone(&self.table.read())
     }
 
-    /// Answers by this table from the next question on.
+    /// Replaces the DNS table, effective from the next query.
     pub(super) fn learn(&self, told: &wire::Names) {
         *self.table.write() = Arc::new(Table::new(told));
     }
 
-    /// The same with an update of the table.
+    /// Applies an incremental update to the DNS table.
     pub(super) fn update(&self, news: &wire::Names) {
         Arc::make_mut(&mut *self.table.write()).update(news);
     }
 
-    /// Answers what was asked before, for a moment.
+    /// Waits a few seconds at most for the queries in progress to finish.
     pub(super) async fn finish(&self) {
         let _ = self.scope.drain(FAREWELL).await;
     }
 
-    /// Answers for ever.
+    /// Serves queries on both sockets. Never returns.
     pub(super) async fn serve(self: Arc<Self>, sockets: Arc<Sockets>) -> Infallible {
         let datagrams = Arc::clone(&self).serve_datagrams(Arc::clone(&sockets));
         tokio::join!(datagrams, self.serve_connections(&sockets.connections)).0
@@ -114,7 +115,7 @@ impl Resolver {
         let mut question = Vec::with_capacity(BYTES);
         loop {
             question.clear();
-            // An error is that of an answer which nobody waited for.
+            // A receive error refers to an earlier response whose client had gone, so ignore it.
             let Ok((_, peer)) = sockets.datagrams.recv_buf_from(&mut question).await else { continue };
             match self.look_up_for(peer, &question, None) {
                 Reply::Nothing => {}
@@ -146,7 +147,7 @@ impl Resolver {
             };
             let resolver = Arc::clone(&self);
             self.scope.spawn("DNS queries", OnError::Log, async move {
-                // It ends when whoever asks has no more questions.
+                // The connection ends with an error when the client has no more queries.
                 let _ = resolver.converse(stream).await;
                 drop(permit);
                 Ok::<(), Infallible>(())
@@ -164,7 +165,7 @@ impl Resolver {
         }
     }
 
-    /// The aliases of the client's networks come before all other names.
+    /// Looks up a query locally. The aliases of the client's networks take precedence over all other names.
     fn look_up_for(&self, client: SocketAddr, question: &[u8], limit: Option<usize>) -> Reply {
         let aliased = match client {
             SocketAddr::V4(client) => answer::for_client(question, &self.table.read(), *client.ip()),
@@ -185,7 +186,7 @@ impl Resolver {
         answer::answer(question, (&table, has_proxy), self.entropy.u64(), limit)
     }
 
-    /// Asks whoever knows, until there is an answer.
+    /// Completes a lookup by following aliases and forwarding to the upstream servers, and returns the final response.
     async fn pursue(
         &self,
         client: SocketAddr,
@@ -195,7 +196,7 @@ impl Resolver {
     ) -> Option<Vec<u8>> {
         let (mut reply, mut asked, mut aliases) = (reply, question.to_vec(), Vec::new());
         let found = loop {
-            // Only a CNAME record has a TTL.
+            // A CNAME record has a TTL of its own, but a Route 53 alias does not.
             let (name, ttl_s) = match reply {
                 Reply::Said(answer) => break Some(answer),
                 Reply::Nothing => break None,

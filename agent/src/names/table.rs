@@ -1,4 +1,4 @@
-//! The resolver's index of the names. Updates of services change it in place.
+//! The resolver's index of DNS names. Updates of services are applied in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -10,46 +10,46 @@ use berth_proto::agent::v1 as wire;
 use super::aliases::Aliases;
 use super::hosted::Hosted;
 
-/// See the module.
+/// The resolver's index of DNS names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Table {
-    /// By the domain that names end with.
+    /// The zones, by domain.
     zones: BTreeMap<String, Zone>,
     names: BTreeMap<String, Entry>,
-    /// Names that others end with, and how many do.
+    /// The parent domains of all names, each with the number of names below it.
     above: BTreeMap<String, usize>,
-    /// The address, the port and the names of each Service Connect endpoint that has instances.
+    /// The address, port and name of each Service Connect endpoint that has instances.
     relayed: BTreeSet<((Ipv4Addr, u16), String)>,
-    /// The last bytes of the addresses in each piece of an address set.
+    /// Address sets, split into /24 blocks. Maps the key of each block to the last octets of its addresses.
     sets: BTreeMap<String, Vec<u8>>,
-    /// Names whose meaning depends on the client.
+    /// Network aliases, which resolve differently for each client.
     pub(super) aliases: Aliases,
     pub(super) hosted: Hosted,
 }
 
-/// A domain of which all names are known here, or some.
+/// A domain for which this resolver has some or all of the names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Zone {
     pub(super) ttl_s: u32,
-    /// Others may know more of its names.
+    /// Whether upstream servers may have further names in this domain.
     pub(super) is_shared: bool,
 }
 
-/// A name and who is found there.
+/// The records and instances of one DNS name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Entry {
     pub(super) is_weighted: bool,
     ttls_s: BTreeMap<String, u32>,
-    /// Where the proxy of this host takes what is meant for them.
+    /// The address at which this host's proxy accepts traffic for the instances.
     pub(super) endpoint: Option<Ipv4Addr>,
-    /// How the endpoint is served without a proxy.
+    /// The settings for relaying the Service Connect endpoint while the host has no proxy.
     pub(super) relay: Option<Arc<wire::NameRelay>>,
-    /// Others may know it as well.
+    /// Whether upstream servers may also resolve the name.
     pub(super) is_shared: bool,
     pub(super) instances: Vec<Instance>,
 }
 
-/// Somebody who is found.
+/// An instance that a DNS name resolves to.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Instance {
     pub(super) id: String,
@@ -60,14 +60,14 @@ pub(super) struct Instance {
     pub(super) is_ill: bool,
 }
 
-/// What is known of a name.
+/// The result of looking up a name in the table.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Known {
-    /// Who is found there.
+    /// The name exists and has this entry.
     Entry(Entry),
-    /// It is there, and leads nowhere by itself.
+    /// The name exists as a zone or as a parent of other names, but has no records.
     Empty,
-    /// There is none.
+    /// The name does not exist.
     Missing,
 }
 
@@ -132,7 +132,7 @@ impl Table {
         endpoints
     }
 
-    /// The entry behind one of them.
+    /// Returns the entry of a relayed Service Connect endpoint.
     pub(super) fn behind(&self, endpoint: (Ipv4Addr, u16)) -> Option<&Entry> {
         let (found, name) = self.relayed.range((endpoint, String::new())..).next()?;
         self.names.get(name).filter(|_| *found == endpoint)
@@ -144,23 +144,23 @@ impl Table {
         pieces.flatten().any(|host| *host == address.octets()[3])
     }
 
-    /// The zone that a name is in, and its domain; none for a name that is not the cluster's.
+    /// Returns the domain and the zone that contain a name, or `None` for a name outside Berth's zones.
     pub(super) fn zone<'a>(&'a self, name: &str) -> Option<(&'a str, Zone)> {
         let found = suffixes(name).find_map(|suffix| self.zones.get_key_value(suffix));
         found.map(|(domain, zone)| (domain.as_str(), *zone))
     }
 
-    /// Whether a name is told although it is in no zone.
+    /// Returns whether the table has an entry for the name, which need not be in a zone.
     pub(super) fn is_told(&self, name: &str) -> bool {
         self.names.contains_key(name)
     }
 
-    /// What is known of a name in a zone.
+    /// Looks up a name.
     pub(super) fn find(&self, name: &str) -> Known {
         if let Some(entry) = self.names.get(name) {
             return Known::Entry(entry.clone());
         }
-        // Each instance has a name of its own, below the one that it is found under.
+        // Each instance also has its own name: its id followed by the service's name.
         let instance = name.split_once('.').and_then(|(id, parent)| {
             let entry = self.names.get(parent)?;
             let instance = entry.instances.iter().find(|instance| instance.id == id)?.clone();
@@ -174,7 +174,7 @@ impl Table {
     }
 }
 
-/// A name, and what is left of it without its first parts.
+/// Iterates over a name and its parent domains, longest first.
 pub(super) fn suffixes(name: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(name), |rest| rest.split_once('.').map(|(_, rest)| rest))
 }
@@ -182,7 +182,7 @@ pub(super) fn suffixes(name: &str) -> impl Iterator<Item = &str> {
 // === impl Instance ===
 
 impl Instance {
-    /// An address that stands for others.
+    /// Creates a placeholder instance for a proxy endpoint, which is returned instead of the real instances.
     pub(super) fn standing(address: Ipv4Addr) -> Self {
         Self { id: String::new(), v4: Some(address), v6: None, port: 0, alias: String::new(), is_ill: false }
     }
@@ -210,25 +210,26 @@ impl Entry {
         }
     }
 
-    /// Its Service Connect endpoint, if that can be relayed.
+    /// Returns the entry's Service Connect endpoint, if it can be relayed.
     fn relayed(&self) -> Option<(Ipv4Addr, u16)> {
         let endpoint = self.endpoint.filter(|_| !self.instances.is_empty())?;
         Some((endpoint, u16::try_from(self.relay.as_ref()?.port).ok()?))
     }
 
-    /// For how many seconds a record of this type may be remembered; none where there are no such.
+    /// Returns the TTL in seconds of a record type, or `None` if the name has no records of that type.
     pub(super) fn ttl_s(&self, kind: &str) -> Option<u32> {
         self.ttls_s.get(kind).copied()
     }
 
-    /// Whether clients use another port than an instance has, so that its address would be of no use to them.
+    /// Returns whether any instance listens on a different port than clients connect to, so that clients cannot use its
+    /// address directly.
     pub(super) fn needs_relay(&self) -> bool {
         self.relay
             .as_ref()
             .is_some_and(|relay| self.instances.iter().any(|one| u32::from(one.port) != relay.port))
     }
 
-    /// The longest of all.
+    /// Returns the longest TTL of all record types.
     pub(super) fn longest_ttl_s(&self) -> u32 {
         self.ttls_s.values().copied().max().unwrap_or(0)
     }

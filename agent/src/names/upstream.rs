@@ -1,4 +1,4 @@
-//! The host's own resolvers, which know all other names.
+//! Forwards queries for names that Berth does not serve to the host's DNS servers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
@@ -18,20 +18,20 @@ use tokio::time::{Instant, timeout};
 
 use crate::endpoint::ADDRESS;
 
-/// Where a host says who they are. Source: resolv.conf(5).
+/// The file that lists the host's DNS servers. Source: resolv.conf(5).
 const FILE: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
 /// The cap on `options timeout`. Source: resolv.conf(5).
 const LONGEST_TIMEOUT_S: u32 = 30;
-/// How long a server is waited for before the next is queried as well. Clients give up after 5 s.
+/// How long to wait for a server before also querying the next one. Clients give up after 5 s.
 const HEAD_START: Duration = Duration::from_secs(2);
-/// The same for a server that was silent within the last [`SILENCE_MEMORY`].
+/// Replaces [`HEAD_START`] for a server that failed to respond within the last [`SILENCE_MEMORY`].
 const SHORT_HEAD_START: Duration = Duration::from_millis(200);
 const SILENCE_MEMORY: Duration = Duration::from_secs(30);
-/// More than any answer has.
+/// Size of the receive buffer, which is larger than any response.
 const BYTES: usize = 1 << 16;
 
-/// Those of the host, as it says now.
+/// A client for the host's DNS servers, which reloads resolv.conf when the file changes.
 #[derive(Debug, Default)]
 pub(super) struct Upstream {
     settings: Mutex<(Option<FileVersion>, Settings)>,
@@ -51,7 +51,7 @@ struct Settings {
     use_tcp: bool,
 }
 
-/// Those that have IPv4 addresses.
+/// Returns the IPv4 addresses of the host's DNS servers.
 pub(super) fn servers() -> Vec<Ipv4Addr> {
     let address =
         |server: SocketAddr| if let IpAddr::V4(address) = server.ip() { Some(address) } else { None };
@@ -71,7 +71,8 @@ impl Upstream {
         known.1.clone()
     }
 
-    /// What they say to a question, byte for byte.
+    /// Forwards a query to the host's DNS servers, and returns their response unchanged unless it has to be truncated
+    /// for UDP.
     pub(super) async fn ask(&self, question: &[u8], over_tcp: bool) -> Option<Vec<u8>> {
         let settings = self.settings();
         let use_tcp = over_tcp || settings.use_tcp;
@@ -86,7 +87,8 @@ impl Upstream {
         if use_tcp == over_tcp { Some(response) } else { super::answer::fit_datagram(question, response) }
     }
 
-    /// The first usable response, or else the last failure. A slow server's response still counts after its head start.
+    /// Queries the servers in turn, and returns the first usable response, or else the last failure. A slow server's
+    /// response is still accepted after the next server has been queried.
     async fn fail_over<F>(&self, settings: Settings, query: impl Fn(SocketAddr) -> F) -> Option<Vec<u8>>
     where
         F: Future<Output = Option<Vec<u8>>>,
@@ -131,13 +133,14 @@ impl Upstream {
     }
 }
 
-/// The domains in which a host looks for names without one.
+/// Returns the host's DNS search domains.
 pub(super) fn search_domains() -> Vec<String> {
     let (config, _skipped) = Config::parse_with_errors(&std::fs::read(FILE).unwrap_or_default());
     config.get_last_search_or_domain().cloned().collect()
 }
 
-/// Like glibc, skips what it does not understand and defaults to the local host. Leaves out this resolver itself.
+/// Parses resolv.conf. Like glibc, skips invalid lines and defaults to a server on localhost. Omits this resolver's own
+/// address.
 fn read(text: &[u8]) -> Settings {
     let (config, _skipped) = Config::parse_with_errors(String::from_utf8_lossy(text).as_bytes());
     let mut servers: Vec<_> = config.nameservers.iter().map(socket_address).collect();
@@ -155,7 +158,8 @@ fn socket_address(server: &ScopedIp) -> SocketAddr {
     SocketAddrV6::new(*address, PORT, 0, index.unwrap_or(0)).into()
 }
 
-/// False for errors of the server, and for the empty response of one that does not recurse: the next may do better.
+/// Returns false for a server error, and for the empty response of a server that does not recurse. The next server is
+/// then worth trying.
 fn is_usable(response: &[u8]) -> bool {
     Message::from_octets(response).is_ok_and(|message| {
         let header = message.header();
@@ -169,7 +173,8 @@ fn is_usable(response: &[u8]) -> bool {
     })
 }
 
-/// From a port of its own each time, which a stranger would have to guess.
+/// Sends a query over UDP. Each query uses a new source port, which an attacker would have to guess to spoof the
+/// response.
 async fn ask_over_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let any: SocketAddr = if server.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0_u16; 8], 0).into() };
     let socket = UdpSocket::bind(any).await?;
@@ -179,7 +184,7 @@ async fn ask_over_udp(server: SocketAddr, question: &[u8]) -> std::io::Result<Ve
     loop {
         answer.clear();
         socket.recv_buf(&mut answer).await?;
-        // The same number stands before both.
+        // The first two bytes are the message id, which must match the query's.
         if answer.get(..2) == question.get(..2) {
             return Ok(answer);
         }
@@ -192,13 +197,13 @@ async fn ask_over_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Ve
     read_one(&mut stream).await
 }
 
-/// A message with its length before it. Source: RFC 1035, section 4.2.2.
+/// Writes a length-prefixed DNS message. Source: RFC 1035, section 4.2.2.
 pub(super) async fn write(stream: &mut TcpStream, message: &[u8]) -> std::io::Result<()> {
     let length = u16::try_from(message.len()).map_err(std::io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }
 
-/// See [`write`].
+/// Reads a length-prefixed DNS message, the counterpart of [`write`].
 pub(super) async fn read_one(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u16().await?;
     let mut message = vec![0; length.into()];
@@ -232,7 +237,8 @@ mod tests {
         assert_eq!(servers(b"nameserver fe80::1%lo"), ["[fe80::1%1]:53"]);
     }
 
-    /// For two lookups in a row: which of two servers is believed, and after how many simulated milliseconds.
+    /// Runs two consecutive lookups. For each, returns which of two servers provided the response, and the simulated
+    /// time in milliseconds.
     async fn lookups(options: &str, delays_and_codes: [(u64, u8); 2]) -> Vec<(u8, u128)> {
         let settings =
             read(format!("nameserver 10.0.0.1\nnameserver 10.0.0.2\noptions {options}").as_bytes());

@@ -14,7 +14,7 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 // === impl Network ===
 
 impl Network {
-    /// Applies an update from a controller.
+    /// Applies a controller's update of the network aliases.
     pub(crate) fn follow_aliases(&self, update: &wire::Names) {
         if !update.is_whole && update.networks.is_empty() && update.gone_networks.is_empty() {
             return;
@@ -27,7 +27,8 @@ impl Network {
         }
     }
 
-    /// Waits until a task's networks list it, so that its first DNS query and its first connection succeed.
+    /// Waits until a task is listed as a member of its alias networks, so that its first DNS query and its first
+    /// connection succeed.
     pub(crate) async fn await_membership(&self, task_id: &str) {
         let Some(member) = self.state.lock().members.get(task_id).cloned() else { return };
         let (address, mut networks) = (member.address.to_string(), self.aliases.subscribe());

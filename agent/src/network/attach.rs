@@ -1,4 +1,4 @@
-//! A task on its way into the network, and out of it.
+//! Attaches tasks to the task network and detaches them.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -11,24 +11,23 @@ use super::{Network, link};
 use crate::limits::ADDRESS_PATIENCE;
 use crate::manifest::DesiredTask;
 
-/// Between two looks for an address that is free.
+/// Interval between attempts to find a free address.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
-/// What ECS says of an interface that did not come in time.
+/// ECS's error message for a network interface that was not provisioned in time.
 const TIMEOUT: &str = "Timeout waiting for network interface provisioning to complete.";
 
-/// A task that is in the network.
+/// A task that is attached to the task network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attached {
-    /// Its address.
     pub address: Ipv4Addr,
-    /// The container whose network its containers share.
+    /// The runtime id of the pause container whose network namespace the task's containers share.
     pub pause: String,
 }
 
 // === impl Network ===
 
 impl Network {
-    /// Gives a task its address and its namespace; the same again when it has them.
+    /// Gives a task its IP address and network namespace. Idempotent.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Result<Attached, String> {
         let address = self.reserve(task).await?;
         let holder = self.pauses.hold(task, Some(address)).await?;
@@ -42,7 +41,7 @@ impl Network {
         Ok(Attached { address, pause: holder.runtime_id })
     }
 
-    /// Gives back the address of a task whose namespace was taken away.
+    /// Releases the address of a task whose network namespace has been removed.
     pub(crate) fn leave(&self, task_id: &str) {
         let mut state = self.state.lock();
         let Some(member) = state.members.remove(task_id) else { return };
@@ -52,7 +51,7 @@ impl Network {
         self.wanted.notify_one();
     }
 
-    /// An address for the task.
+    /// Allocates an address for the task, waiting up to a timeout for one to become available.
     async fn reserve(&self, task: &DesiredTask) -> Result<Ipv4Addr, String> {
         let take = async {
             let block = self.own_block(task).await;
@@ -68,7 +67,7 @@ impl Network {
         taken.map_err(|_| TIMEOUT.to_owned())
     }
 
-    /// The block of this instance, as soon as a controller has told it and the task's subnet.
+    /// Returns this instance's address block. Waits until a controller has sent both the block and the task's subnet.
     async fn own_block(&self, task: &DesiredTask) -> Block {
         let created = task.interface.as_ref().filter(|interface| !interface.subnet_cidr.is_empty());
         let is_ready =
@@ -86,7 +85,7 @@ impl Network {
         }
     }
 
-    /// Brings the kernel up to date; only what concerns this link, or the rules, is in the way.
+    /// Reconciles the kernel's state, and returns only the failures that affect this link or the firewall rules.
     async fn reconcile_for(&self, link: &str) -> Result<(), String> {
         let failures = self.bring_up_to_date().await?;
         let ours: Vec<String> = failures

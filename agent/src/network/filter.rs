@@ -1,8 +1,9 @@
-//! Who may talk to whom, as nftables has it. Pure: the same filter is the same text, which the kernel takes in one piece.
+//! Renders the packet filter for tasks as an nftables script. Does no I/O: equal filters give the same script, which
+//! the kernel applies atomically.
 //!
-//! A packet on its way through this host is asked three things. Does it come from the address of the task that sent it?
-//! May the task send it (`egress`)? May the task that it goes to get it (`ingress`)? What belongs to a conversation that
-//! was let through passes. A task without a group that somebody made is not asked about.
+//! A forwarded packet passes three checks: its source address must be that of the sending task, the sender's security
+//! groups must allow it (`egress`), and the receiver's must allow it (`ingress`). Packets of established connections
+//! always pass. A task with no user-created security group skips the group checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -21,15 +22,15 @@ use crate::endpoint::ADDRESS as ENDPOINT;
 
 mod isolation;
 
-/// The table; nobody else writes to it.
+/// The name of the nftables table, which only the agent writes to.
 pub(super) const TABLE: &str = "berth";
 
-/// What is let through.
+/// The packet filter for this host's tasks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Filter {
-    /// Every task's address is in it; none as long as no controller has said so.
+    /// The CIDR range that task addresses are allocated from, or `None` until a controller has sent it.
     pub(super) range: Option<Block>,
-    /// What tasks say to each other leaves and enters this host through tunnels only.
+    /// Whether traffic between tasks may enter and leave this host only through WireGuard tunnels.
     encrypted: bool,
     tasks: Vec<Entry>,
     groups: BTreeMap<String, Group>,
@@ -41,22 +42,24 @@ pub(super) struct Filter {
 struct Entry {
     link: String,
     address: Ipv4Addr,
-    /// Ids of groups that somebody made.
+    /// The ids of the task's security groups that exist. Empty if the task's traffic is not filtered.
     groups: BTreeSet<String>,
     keeps_off_host: bool,
 }
 
-/// What the manifest says of a task.
+/// A task's network settings from the manifest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Said {
-    /// As they were given.
+    /// The security groups, by id or name as the task specified them.
     pub(super) groups: Vec<String>,
-    /// It reaches nothing of this host but what tasks are offered, and not the cloud's own addresses that hosts trust.
+    /// Whether the task is blocked from this host, except for the services provided to tasks, and from the cloud
+    /// provider's link-local addresses.
     pub(super) keeps_off_host: bool,
     pub(super) interface: Option<wire::TaskInterface>,
 }
 
-/// A direction: its name, the links and the rules that it is about.
+/// The nftables chain and match keywords for one traffic direction, and the accessor for a group's rules in that
+/// direction.
 struct Direction {
     chain: &'static str,
     priority: &'static str,
@@ -83,7 +86,7 @@ const INGRESS: Direction = Direction {
 // === impl Filter ===
 
 impl Filter {
-    /// What was said of each task is there by the name of its link.
+    /// Builds the filter. `said` holds each task's network settings, keyed by the name of its link.
     pub(super) fn new(
         tasks: &[TaskLink],
         said: &BTreeMap<String, Said>,
@@ -95,7 +98,7 @@ impl Filter {
         let attached: Vec<_> = tasks.iter().map(|task| (task, interface(task))).collect();
         let isolation = Isolation::new(&attached, fleet, reserved);
         let mut groups = fleet.groups.clone();
-        // A group whose rules name subnets is replaced by what it means in the task's VPC.
+        // A group whose rules refer to subnets is replaced by a copy that is expanded for the task's VPC.
         let mut localize = |id: String, vpc_id: &str| {
             let expanded = fleet.groups.get(&id).and_then(|group| isolation.expand(group, vpc_id));
             let Some((number, group)) = expanded else { return id };
@@ -107,7 +110,7 @@ impl Filter {
             let said = said.get(&task.name);
             let given = said.into_iter().flat_map(|said| &said.groups);
             let made = given.filter_map(|reference| fleet.group_id(reference)).map(str::to_owned);
-            // Who is in no group that somebody made is not asked about.
+            // A task with no user-created security group is not filtered.
             let made = Some(made.collect::<BTreeSet<String>>());
             let made = made.filter(|made| !made.iter().all(|id| connect::is_port_group(id)));
             let vpc_id = interface(task).map_or("", |interface| &interface.vpc_id);
@@ -129,12 +132,12 @@ impl Filter {
         }
     }
 
-    /// Whether nobody needs it.
+    /// Returns whether there are no tasks to filter.
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// The text that makes the table what it should be, whatever it was.
+    /// Returns the `nft` script that replaces the whole table with this filter.
     pub(super) fn script(&self) -> String {
         let mut text = format!("table ip {TABLE}\ndelete table ip {TABLE}\ntable ip {TABLE} {{\n");
         self.write(&mut text).expect("a string takes everything");
@@ -155,7 +158,7 @@ impl Filter {
         self.isolation.write(text, range, &self.virtual_ips.addresses())?;
         writeln!(text, "\tchain spoofed {{")?;
         writeln!(text, "\t\ttype filter hook prerouting priority raw; policy accept;")?;
-        // The links of tasks, and no others of Berth's.
+        // Match the links of tasks, but not Berth's other links, whose names start with `berth-`.
         writeln!(
             text,
             "\t\tiifname \"berth*\" iifname != \"berth-*\" iifname . ip saddr != @addresses drop"
@@ -211,7 +214,8 @@ impl Filter {
     }
 }
 
-/// Tasks that keep off their host: there they find their endpoint and, where it has one, the resolver.
+/// Writes the rules for tasks that are isolated from their host. On the host, they can reach only the task endpoint,
+/// the Service Connect addresses and DNS.
 fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
     if links.is_empty() {
         return Ok(());
@@ -224,14 +228,14 @@ fn write_apart(text: &mut String, links: Vec<String>) -> std::fmt::Result {
     writeln!(text, "\t\tip daddr {{ {ENDPOINT}, {} }} accept", connect::RANGE)?;
     writeln!(text, "\t\tmeta l4proto {{ tcp, udp }} th dport 53 accept")?;
     writeln!(text, "\t\tdrop\n\t}}")?;
-    // There a cloud tells a host who it is, with its keys.
+    // Block link-local addresses, where a cloud's metadata service hands out the host's identity and credentials.
     writeln!(text, "\tchain cloud {{")?;
     writeln!(text, "\t\ttype filter hook forward priority filter - 12; policy accept;")?;
     writeln!(text, "\t\tiifname @apart ip daddr 169.254.0.0/16 drop\n\t}}")
 }
 
-/// What is not encrypted goes nowhere, also while a tunnel is missing and another way would be found; and nobody is
-/// believed who comes another way.
+/// Writes the rules that drop unencrypted traffic between tasks on different hosts. Outgoing packets cannot take
+/// another route while a tunnel is missing, and incoming packets are accepted only from tunnels.
 fn write_clear(text: &mut String, tasks: &[String]) -> std::fmt::Result {
     writeln!(text, "\tchain clear {{")?;
     writeln!(text, "\t\ttype filter hook forward priority filter - 15; policy accept;")?;
@@ -259,7 +263,7 @@ fn write_set(
     writeln!(text, "\t}}")
 }
 
-/// What a packet has to be for a rule to let it through, with a blank after each.
+/// Returns the nftables match expressions of a rule, each followed by a space.
 fn conditions(rule: &Rule, address: &str) -> String {
     let end = match &rule.end {
         End::Addresses(block) if block.prefix() == 0 => String::new(),
@@ -292,7 +296,7 @@ fn set_name(id: &str) -> String {
     format!("members_{}", plain(id))
 }
 
-/// An id as a part of a name.
+/// Converts an id for use in an nftables identifier.
 fn plain(id: &str) -> String {
     id.replace('-', "_")
 }

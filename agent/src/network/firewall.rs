@@ -1,25 +1,25 @@
-//! The table of nftables, and the rules that let tasks' packets past those of the container engine.
+//! Maintains Berth's nftables table, and the iptables rules that let task traffic bypass Docker's rules.
 //!
-//! Whether somebody changed the table is told by its listing: it is read after the table was made, and whenever it reads
-//! otherwise the table is made again.
+//! To detect external changes, the table is listed right after it is created. Whenever a later listing differs, the
+//! table is recreated.
 
 use super::filter::{Filter, TABLE};
 use super::firewalld::Firewalld;
 use crate::program::run;
 
-/// Where the kernel is told to pass packets on.
+/// The sysctl that enables IP forwarding.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-/// The engine asks this chain before its own, which lets nothing through that it does not know. Where there is no such
-/// chain, there is the one that is always there.
+/// The iptables chains for the accept rules, in order of preference. Docker evaluates `DOCKER-USER` before its own
+/// rules, which drop unknown traffic. `FORWARD` always exists and is the fallback.
 const CHAINS: [&str; 2] = ["DOCKER-USER", "FORWARD"];
-/// From tasks, and to tasks.
+/// The iptables options that match traffic from tasks and traffic to tasks.
 const SIDES: [&str; 2] = ["-i", "-o"];
 
-/// What was made last.
+/// Applies the firewall rules for tasks, and remembers what it applied last.
 #[derive(Debug, Default)]
 pub(super) struct Firewall {
     made: Option<Made>,
-    /// Nothing is there, as far as this run knows.
+    /// Whether this process has removed all rules and not added any since.
     is_clean: bool,
     firewalld: Firewalld,
 }
@@ -30,7 +30,7 @@ struct Made {
     listing: String,
 }
 
-/// Whether this process may have a table.
+/// Checks that this process can use nftables.
 pub(super) async fn check() -> Result<(), String> {
     run("nft", &["list", "tables"], "").await.map(drop)
 }
@@ -38,7 +38,7 @@ pub(super) async fn check() -> Result<(), String> {
 // === impl Firewall ===
 
 impl Firewall {
-    /// Makes everything as the filter says. One that nobody has told of yet says nothing.
+    /// Applies the filter. Does nothing until a controller has sent the network configuration.
     pub(super) async fn follow(&mut self, filter: &Filter) -> Result<(), String> {
         if filter.range.is_none() {
             return Ok(());
@@ -69,16 +69,17 @@ impl Firewall {
         self.firewalld.open().await
     }
 
-    /// Takes everything away; it is no error when nothing is there.
+    /// Removes Berth's nftables table and iptables rules, if they exist.
     pub(super) async fn remove(&mut self) -> Result<(), String> {
         self.made = None;
         if self.is_clean {
             return Ok(());
         }
-        // Also where the table is gone already: whoever took that away left these.
+        // Remove the iptables rules even if the nftables table is missing, because deleting the table leaves them
+        // behind.
         for chain in CHAINS {
             for side in SIDES {
-                // As often as it is there.
+                // Delete every copy of the rule.
                 while iptables("-D", chain, side).await.is_ok() {}
             }
         }
@@ -90,7 +91,7 @@ impl Firewall {
     }
 }
 
-/// The table as it is; none when it is not there.
+/// Returns the current listing of the nftables table, or `None` if it does not exist.
 async fn listing() -> Option<String> {
     run("nft", &["-s", "list", "table", "ip", TABLE], "").await.ok()
 }
@@ -103,7 +104,7 @@ fn forward() -> Result<(), String> {
     std::fs::write(FORWARDING, "1").map_err(told)
 }
 
-/// Lets packets of tasks past the container engine's rules. Where there are none of its kind, nothing is in the way.
+/// Adds iptables rules that accept task traffic ahead of Docker's rules. Does nothing if iptables is not installed.
 async fn open() -> Result<(), String> {
     if run("iptables", &["--version"], "").await.is_err() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Firewalld, where it is the host's firewall. It decides after everybody else: what others let through it still refuses, unless
-//! one of its zones says otherwise. The links of tasks get one, as those of containers have one from Docker.
+//! Configures firewalld on hosts that use it. Its rules run last, and reject traffic that other rules accepted unless
+//! one of its zones allows it. The links of tasks therefore get a zone, just as Docker creates one for containers.
 
 use std::time::Duration;
 
@@ -7,21 +7,22 @@ use tokio::time::Instant;
 
 use crate::program::run;
 
-/// What it is called there, and the links that are in it.
+/// The name of the firewalld zone, and the pattern of the links that belong to it.
 const ZONE: &str = "berth";
 const LINKS: &str = "berth+";
-/// What lets packets through to that zone. Firewalld refuses a policy that is called as a zone is.
+/// The policy that allows traffic into Berth's zone. Firewalld rejects a policy with the same name as a zone.
 const POLICY: &str = "to-berth";
-/// Its chain in which every zone stands. There is no such chain where it does not run, or leaves the rules to iptables.
+/// The `nft` arguments for firewalld's chain that lists every zone. The chain does not exist if firewalld is not
+/// running or uses its iptables backend.
 const ZONES: [&str; 4] = ["chain", "inet", "firewalld", "mangle_PREROUTING_ZONES"];
 
-/// How long it is left alone after it was told: reading its configuration again disturbs others.
+/// Minimum time before firewalld is configured again after a success, because a reload disturbs other software.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// The same after it did not do what it was told. It may have been starting.
+/// Minimum time before firewalld is configured again after a failure. It may only have been starting up.
 const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
-/// When it was told last, and what came of it.
+/// The time and result of the last attempt to configure firewalld.
 #[derive(Debug, Default)]
 pub(super) struct Firewalld {
     told: Option<(Instant, Result<(), String>)>,
@@ -30,7 +31,7 @@ pub(super) struct Firewalld {
 // === impl Firewalld ===
 
 impl Firewalld {
-    /// Lets packets through to tasks and from them.
+    /// Makes sure that firewalld allows traffic to and from tasks.
     pub(super) async fn open(&mut self) -> Result<(), String> {
         if is_open().await.unwrap_or(true) {
             return Ok(());
@@ -48,7 +49,7 @@ impl Firewalld {
         told
     }
 
-    /// What came of telling it, as long as it is left alone: a failure lasts until it is told again.
+    /// Returns the result of the last configuration attempt, or `None` if it is time for another attempt.
     fn lately(&self, now: Instant) -> Option<Result<(), String>> {
         let (at, outcome) = self.told.as_ref()?;
         let patience = if outcome.is_ok() { PATIENCE } else { PATIENCE_AFTER_FAILURE };
@@ -56,7 +57,7 @@ impl Firewalld {
     }
 }
 
-/// Has it make the zone and the policy.
+/// Creates the zone and the policy, and reloads firewalld.
 async fn tell() -> Result<(), String> {
     let mut failures = Vec::new();
     for step in steps() {
@@ -65,11 +66,11 @@ async fn tell() -> Result<(), String> {
         failures.extend(told.err());
     }
     run("firewall-cmd", &["--quiet", "--reload"], "").await?;
-    // What was there already is refused, so only the result tells.
+    // A step fails if its object already exists, so only the final state shows whether this succeeded.
     if is_open().await == Some(true) { Ok(()) } else { Err(failures.join("; ")) }
 }
 
-/// Takes the zone away; it is no error when there is none.
+/// Deletes the zone and the policy, if the zone exists.
 pub(super) async fn remove() {
     if has_zone().await != Some(true) {
         return;
@@ -81,23 +82,25 @@ pub(super) async fn remove() {
     let _ = run("firewall-cmd", &["--quiet", "--reload"], "").await;
 }
 
-/// Whether packets pass both ways; none where it does not run.
+/// Returns whether firewalld allows task traffic in both directions, or `None` if it is not running.
 async fn is_open() -> Option<bool> {
     Some(has_zone().await? && !lacks_policy(&run("nft", &["list", "chains", "inet"], "").await.ok()?))
 }
 
-/// By a listing of chains. Versions before 0.9 have no policies and need none.
+/// Returns whether a listing of nftables chains shows that Berth's policy is missing. Firewalld before 0.9 has no
+/// policies and needs none.
 fn lacks_policy(chains: &str) -> bool {
     chains.contains("filter_FORWARD_POLICIES") && !chains.contains(&format!("_{POLICY} "))
 }
 
-/// Whether the links of tasks have a zone; none where nobody asks for one.
+/// Returns whether the links of tasks are in a zone, or `None` if firewalld is not running with nftables.
 async fn has_zone() -> Option<bool> {
     let zones = run("nft", &[&["list"], ZONES.as_slice()].concat(), "").await.ok()?;
     Some(zones.contains("\"berth*\""))
 }
 
-/// A zone decides on what comes from its links, a policy on what goes to them.
+/// Returns the arguments of the `firewall-cmd` calls. The zone allows traffic from task links, and the policy allows
+/// traffic to them.
 fn steps() -> [String; 7] {
     [
         format!("--new-zone={ZONE}"),

@@ -1,4 +1,4 @@
-//! What controllers say of the network, read once.
+//! The network configuration from the controllers, parsed once when it arrives.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,30 +8,30 @@ use berth_proto::agent::v1 as wire;
 
 use super::vpc::Vpcs;
 
-/// The network of all tasks, as far as this instance needs it.
+/// The parts of the fleet-wide task network that this instance needs.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Fleet {
     pub(super) generation: u64,
-    /// Every task's address is in it.
+    /// The CIDR range that task addresses are allocated from on all instances.
     pub(super) range: Block,
-    /// Where this instance's tasks have theirs.
+    /// The block from which this instance assigns task addresses.
     pub(super) block: Option<Block>,
     pub(super) peers: Vec<Peer>,
-    /// Peers of the same network are reached over the overlay as well.
+    /// Whether even peers in this host's subnet are reached over the VXLAN overlay.
     pub(super) overlay_only: bool,
-    /// Peers are reached through tunnels or not at all.
+    /// Whether peers may be reached only through WireGuard tunnels.
     pub(super) encrypted: bool,
-    /// By id.
+    /// The security groups, by id.
     pub(super) groups: BTreeMap<String, Group>,
     pub(super) vpcs: Vpcs,
 }
 
-/// Another instance.
+/// Another instance in the task network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) block: Block,
     pub(super) address: Ipv4Addr,
-    /// By which its host is known in tunnels.
+    /// The WireGuard public key of the peer's host.
     pub(super) public_key: Option<PublicKey>,
 }
 
@@ -44,22 +44,22 @@ pub(super) struct Group {
     pub(super) members: Vec<Ipv4Addr>,
 }
 
-/// What is let through.
+/// A security group rule, which allows matching traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
-    /// `tcp`, `udp`, `icmp`; none is everything.
+    /// `tcp`, `udp` or `icmp`. `None` matches all protocols.
     pub(super) protocol: Option<&'static str>,
     pub(super) ports: Option<(u16, u16)>,
-    /// The type of ICMP messages, and their code.
+    /// The ICMP type and, optionally, the ICMP code.
     pub(super) icmp: Option<(u8, Option<u8>)>,
     pub(super) end: End,
 }
 
-/// Who is at the other end.
+/// The remote side of a rule: the source for ingress, the destination for egress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Addresses(Block),
-    /// The tasks of the group with this id.
+    /// The tasks in the security group with this id.
     Group(String),
     /// The addresses in the nftables set with this name.
     Set(String),
@@ -91,7 +91,7 @@ impl Fleet {
         })
     }
 
-    /// The id of the group that a task calls so, by its id or its name; none when nobody made it.
+    /// Resolves a security group's id or name to its id. Returns `None` if the group does not exist.
     pub(super) fn group_id(&self, reference: &str) -> Option<&str> {
         let by_name = || self.groups.iter().find(|(_, group)| group.name == reference);
         let found = self.groups.get_key_value(reference).or_else(by_name);
@@ -103,10 +103,11 @@ fn block(text: &str) -> Result<Block, String> {
     text.parse().map_err(|error: berth_model::ec2::network::ParseBlockError| error.to_string())
 }
 
-/// An id becomes part of a name in the rules: what could be anything else there is no id.
+/// Validates a security group id. Ids become part of nftables identifiers, so characters that could change the script's
+/// meaning are rejected.
 fn id(text: &str) -> Result<String, String> {
     let is_plain = text.strip_prefix("sg-").is_some_and(|rest| {
-        // The default group of the default VPC has the longest id.
+        // The length limit fits the longest id, that of the default VPC's default group.
         !rest.is_empty() && rest.len() <= 20 && rest.bytes().all(|one| one.is_ascii_alphanumeric())
     });
     if is_plain { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a valid security group ID")) }

@@ -1,4 +1,4 @@
-//! The task's end of its link, which is set up from within the task's namespace.
+//! Configures the task's end of its veth pair, from inside the task's network namespace.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,13 +10,13 @@ use super::kernel::{INSIDE, index};
 use super::link::{HOST_END, TaskLink};
 use super::namespace::Namespace;
 
-/// Gives the task's end its address and its ways out.
+/// Sets the address, the gateway and the routes of the task's interface.
 pub(super) async fn configure(link: &TaskLink) -> Result<(), String> {
     let (pid, address) = (link.pid, link.address);
     let work = move || async move {
         let (connection, handle, _unasked) =
             rtnetlink::new_connection().map_err(|error| format!("open a netlink connection: {error}"))?;
-        // Cancel-safe: the connection is of no use once everything was asked.
+        // Cancel-safe: the connection is not needed once all requests have completed.
         tokio::select! {
             () = connection => Err("the netlink connection closed".to_owned()),
             done = set_up(&handle, address) => {

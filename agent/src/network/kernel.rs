@@ -1,4 +1,4 @@
-//! The kernel's tables, over netlink: read, and changed step by step.
+//! Reads and changes the kernel's links, routes and neighbour tables over netlink.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -21,23 +21,23 @@ use super::link::{HOST_END, OVERLAY, TUNNEL, TaskLink, is_ours};
 use super::plan::{Forwarding, Link, Neighbour, Observed, Route, Step, Subnet};
 use super::{inside, tunnel};
 
-/// By which routes of ours are known. No routing daemon has this number.
+/// The route protocol number that marks Berth's routes. No routing daemon uses it.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(190);
-/// The task's end of its link.
+/// The name of the interface inside a task's network namespace.
 pub(crate) const INSIDE: &str = "eth0";
 
-/// The overlay's number among those of the underlying network.
+/// The overlay's VXLAN network identifier (VNI).
 const OVERLAY_ID: u32 = 0xbe;
-/// Where hosts listen for each other's overlay. Source: RFC 7348.
+/// The UDP port of the VXLAN overlay. Source: RFC 7348.
 pub(crate) const OVERLAY_PORT: u16 = 4789;
-/// Outer Ethernet, IP, UDP and VXLAN headers. Source: RFC 7348.
+/// The size of the outer Ethernet, IP, UDP and VXLAN headers. Source: RFC 7348.
 const OVERLAY_HEADERS: u32 = 50;
-/// What a link carries that says nothing else. Where links carry more, other hosts may not.
+/// The default MTU, and also the maximum: other hosts may not support a larger one even if this host does.
 const ETHERNET_MTU: u32 = 1_500;
-/// The least that IPv6 and our headers leave room for.
+/// The lower bound for the underlying MTU, which is the minimum that IPv6 requires.
 const LEAST_MTU: u32 = 1_280;
 
-/// What the way to other hosts carries: some clouds take some of it for themselves.
+/// Returns the MTU of the links to other hosts. Some clouds use less than Ethernet's 1,500 bytes.
 fn underlying_mtu() -> u32 {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     least_mtu(&routes, |link| {
@@ -50,7 +50,7 @@ fn least_mtu(routes: &str, mtu: impl Fn(&str) -> Option<u32>) -> u32 {
     default_links(routes).filter_map(mtu).min().unwrap_or(ETHERNET_MTU).clamp(LEAST_MTU, ETHERNET_MTU)
 }
 
-/// The links of default routes, in the kernel's table of routes.
+/// Returns the links that have a default route, from the text of `/proc/net/route`.
 fn default_links(routes: &str) -> impl Iterator<Item = &str> {
     routes.lines().skip(1).filter_map(|line| {
         let mut columns = line.split_whitespace();
@@ -59,11 +59,11 @@ fn default_links(routes: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A connection to the kernel.
+/// The netlink connection, firewall state and WireGuard keys with which the agent configures the kernel.
 pub(super) struct Kernel {
     handle: Handle,
     pub(super) firewall: Firewall,
-    /// Who this host is in tunnels, if it can have any.
+    /// This host's WireGuard key pair, if it can use WireGuard.
     identity: Option<tunnel::Identity>,
 }
 
@@ -80,7 +80,8 @@ impl Kernel {
         Ok(Self { handle, firewall: Firewall::default(), identity: None })
     }
 
-    /// Finds out who this host is in tunnels; else what is missing for it to have any.
+    /// Loads or creates this host's WireGuard key, and returns the public key. If the host cannot use WireGuard, the
+    /// error says what is missing.
     pub(super) async fn identify(&mut self, folder: &Path) -> Result<PublicKey, String> {
         let identity = tunnel::Identity::open(folder).await?;
         self.check_tunnels().await?;
@@ -90,7 +91,7 @@ impl Kernel {
     }
 
     async fn check_tunnels(&self) -> Result<(), String> {
-        // It is there when an earlier run left it, for the tasks that go on.
+        // The link already exists if a previous agent process left it for tasks that are still running.
         if self.index(TUNNEL).await.is_ok() {
             return Ok(());
         }
@@ -101,7 +102,7 @@ impl Kernel {
         self.handle.link().del(index).execute().await.map_err(|error| error.to_string())
     }
 
-    /// What is of ours.
+    /// Reads Berth's links, routes, neighbours and tunnels from the kernel, along with the host's own networks.
     pub(super) async fn observe(&self) -> Result<Observed, String> {
         let read = |what: &'static str| move |error: rtnetlink::Error| format!("read {what}: {error}");
         let mut observed = Observed::default();
@@ -140,7 +141,7 @@ impl Kernel {
         Ok(observed)
     }
 
-    /// Notes the links of ours; the indexes and names of all.
+    /// Records Berth's links in `observed`, and returns the index and name of every link.
     async fn links(&self, observed: &mut Observed) -> Result<Vec<(u32, String)>, rtnetlink::Error> {
         let mut names = Vec::new();
         let mut links = self.handle.link().get().execute();
@@ -160,7 +161,7 @@ impl Kernel {
         Ok(names)
     }
 
-    /// Makes one change.
+    /// Applies one step of a plan to the kernel.
     pub(super) async fn carry_out(&self, step: &Step, observed: &Observed) -> Result<(), String> {
         let done = match step {
             Step::AddTaskLink(link) => return self.add_task_link(link).await,
@@ -190,7 +191,7 @@ impl Kernel {
             Step::RemoveForwarding(forwarding) => self.remove_forwarding(forwarding).await,
         };
         match done {
-            // What was to go went by itself.
+            // The object to remove has already disappeared.
             Err(error) if is_removal(step) && is_absence(&error) => Ok(()),
             done => done.map_err(|error| error.to_string()),
         }
@@ -214,7 +215,7 @@ impl Kernel {
         if configured.is_err()
             && let Ok(index) = self.index(&link.name).await
         {
-            // Half a link would pass for a whole one the next time.
+            // Delete the half-configured link, which the next reconciliation would mistake for a complete one.
             let _ = self.handle.link().del(index).execute().await;
         }
         configured
@@ -294,7 +295,7 @@ impl Kernel {
             .output_interface(index)
             .protocol(PROTOCOL);
         Ok(match route.via {
-            // Beyond the overlay nobody is in a network of ours.
+            // An overlay gateway is not in any of this host's subnets, so the route needs `onlink`.
             Some(via) if route.link == OVERLAY => builder.gateway(via).onlink().build(),
             Some(via) => builder.gateway(via).build(),
             None => builder.scope(RouteScope::Link).build(),
@@ -306,7 +307,7 @@ impl Kernel {
     }
 }
 
-/// The index of a link by its name.
+/// Returns the index of the link with this name.
 pub(super) async fn index(handle: &Handle, name: &str) -> Result<u32, rtnetlink::Error> {
     let mut found = handle.link().get().match_name(name).execute();
     found.try_next().await?.map(|message| message.header.index).ok_or(rtnetlink::Error::RequestFailed)
@@ -329,7 +330,8 @@ fn route(message: &RouteMessage, name: &impl Fn(u32) -> Option<String>) -> Optio
     Some(Route { to, via, link: link? })
 }
 
-/// What a route that is not ours leads to and through. Routes as wide as `0.0.0.0/1` stand in for the default route.
+/// Returns the destination and gateway of a route that Berth did not create. Destinations wider than /8, such as
+/// `0.0.0.0/1`, act as default routes and are skipped.
 fn foreign(message: &RouteMessage) -> impl Iterator<Item = Block> {
     let prefix = message.header.destination_prefix_length;
     let attributes = message.attributes.iter().filter(|_| message.header.protocol != PROTOCOL);
@@ -352,7 +354,7 @@ fn note_neighbour(
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
-            // The tables of the bridge family do not say of which family their hosts are.
+            // Entries of the bridge family do not state their address family, so the address arrives as raw bytes.
             NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
                 address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
             }
@@ -382,7 +384,7 @@ fn is_absence(error: &rtnetlink::Error) -> bool {
     matches!(error, rtnetlink::Error::RequestFailed) || is_any(error, &absent)
 }
 
-/// Whether the kernel answered with one of these.
+/// Returns whether the kernel responded with one of these error codes.
 fn is_any(error: &rtnetlink::Error, codes: &[Errno]) -> bool {
     let rtnetlink::Error::NetlinkError(message) = error else { return false };
     codes.iter().any(|code| message.raw_code() == -code.raw_os_error())

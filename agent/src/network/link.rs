@@ -1,36 +1,37 @@
-//! Names of links, and the two ends of a task's.
+//! The names of Berth's network links, and the veth pair of a task.
 
 use std::net::Ipv4Addr;
 
 use berth_model::ec2::network::hardware_address;
 
-/// The one link over which hosts of other networks are reached.
+/// The VXLAN link to hosts in other subnets.
 pub(super) const OVERLAY: &str = "berth-vx";
-/// The one link over which all hosts are reached when what they say to each other is encrypted.
+/// The WireGuard link, which carries all task traffic to other hosts when encryption is enabled.
 pub(super) const TUNNEL: &str = "berth-wg";
-/// The host's end of every task's link has it: nobody ever asks for it.
+/// The MAC address of the host's end of every task's veth pair. Tasks have a static neighbour entry for it, so they
+/// never need ARP.
 pub(super) const HOST_END: [u8; 6] = [0xee; 6];
 
 const PREFIX: &str = "berth";
-/// With the prefix as many characters as a name can have.
+/// The number of characters of the task id in a link name. With the prefix, this reaches Linux's limit of 15.
 const ID_CHARACTERS: usize = 10;
 
-/// The link of a task.
+/// The veth pair of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TaskLink {
-    /// Of the host's end.
+    /// The name of the host's end of the veth pair.
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
-    /// A process in the task's namespace.
+    /// A process in the task's network namespace.
     pub(super) pid: u32,
 }
 
-/// The name of the host's end of a task's link.
+/// Returns the name of the host's end of a task's veth pair.
 pub(super) fn name(task_id: &str) -> String {
     format!("{PREFIX}{}", task_id.get(..ID_CHARACTERS).unwrap_or(task_id))
 }
 
-/// Whether a link is a task's, or one to other hosts. No other part of Berth names links so.
+/// Returns whether a link is a task's veth, the overlay or the WireGuard link. No other part of Berth uses such names.
 pub(super) fn is_ours(name: &str) -> bool {
     let is_task = |id: &str| id.len() == ID_CHARACTERS && id.bytes().all(|one| one.is_ascii_hexdigit());
     [OVERLAY, TUNNEL].contains(&name) || name.strip_prefix(PREFIX).is_some_and(is_task)
@@ -43,12 +44,12 @@ impl TaskLink {
         Self { name: name(task_id), address, pid }
     }
 
-    /// Whether the process is there in whose namespace the task's end is.
+    /// Returns whether the process that holds the task's network namespace still exists.
     pub(super) fn has_end(&self) -> bool {
         std::path::Path::new(&format!("/proc/{}/ns/net", self.pid)).exists()
     }
 
-    /// The hardware address of the task's end.
+    /// Returns the MAC address of the task's end of the veth pair.
     pub(super) fn hardware(&self) -> [u8; 6] {
         hardware_address(self.address)
     }

@@ -1,13 +1,15 @@
-//! One agent a host has the network of tasks: a second would take away what the first one made.
+//! Ensures that only one agent per host manages the task network. A second agent would delete what the first one
+//! created.
 //!
-//! The lock is a name that belongs to the network namespace, as does everything it protects, and goes with the process.
+//! The lock is an abstract Unix socket. Like everything that it protects, it is scoped to the network namespace. It is
+//! released when the process exits.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
 const NAME: &[u8] = b"berth-task-network";
 
-/// Held as long as it lives.
+/// The lock on the host's task network, released when dropped.
 #[derive(Debug)]
 pub(super) struct Lock(#[expect(dead_code, reason = "its being there is what counts")] UnixListener);
 

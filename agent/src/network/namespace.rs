@@ -1,5 +1,5 @@
-//! Work within another network namespace. A thread of its own enters it: one that is in another network is of no use for
-//! anything else.
+//! Runs work inside another network namespace. Each call uses a dedicated thread, because a thread that has switched
+//! namespaces cannot be reused for anything else.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
@@ -7,24 +7,24 @@ use std::os::unix::fs::MetadataExt as _;
 use nix::sched::{CloneFlags, setns, unshare};
 use tokio::sync::oneshot;
 
-/// The namespace of whoever looks.
+/// The path of the calling thread's network namespace.
 const OWN: &str = "/proc/thread-self/ns/net";
 
 /// A network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Namespace {
-    /// The one that this agent is in.
+    /// The agent's own namespace.
     Own,
-    /// The one that this process is in.
+    /// The namespace of the process with this id.
     OfProcess(u32),
-    /// One that is made for the work, and gone after it.
+    /// A temporary namespace that exists only while the work runs.
     New,
 }
 
 // === impl Namespace ===
 
 impl Namespace {
-    /// Does the work in it. The work goes on to its end also when nobody waits for it any more.
+    /// Runs `work` in this namespace. The work runs to completion even if the returned future is dropped.
     pub(crate) async fn run<T, F>(self, work: impl FnOnce() -> F + Send + 'static) -> Result<T, String>
     where
         T: Send + 'static,
@@ -33,7 +33,7 @@ impl Namespace {
         let (reply, answer) = oneshot::channel();
         let thread = std::thread::Builder::new().name("task namespace".to_owned());
         let spawned = thread.spawn(move || {
-            // Whoever asked may be gone.
+            // The caller may have stopped waiting.
             let _ = reply.send(self.enter().and_then(|()| block_on(work)));
         });
         spawned.map_err(|error| format!("start a thread: {error}"))?;
@@ -51,7 +51,7 @@ impl Namespace {
                 let told = |error: std::io::Error| format!("open {path}: {error}");
                 let namespace = File::open(&path).map_err(told)?;
                 let own = std::fs::metadata(OWN).map_err(told)?;
-                // The number of a process that ended may be another's by now.
+                // If the process has exited, its id may have been reused by a process in the agent's namespace.
                 if namespace.metadata().map_err(told)?.ino() == own.ino() {
                     return Err(format!("{path} is the agent's own namespace"));
                 }

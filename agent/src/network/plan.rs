@@ -1,4 +1,5 @@
-//! What has to be done so that the kernel is as it should be. Pure: tables of links and routes in, steps out.
+//! Plans the steps that bring the kernel's links and routes from their observed state to the desired state. Does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -9,48 +10,49 @@ use super::fleet::Peer;
 use super::link::{OVERLAY, TUNNEL, TaskLink};
 use super::tunnel::{self, End, Tunnels};
 
-/// What should be.
+/// The desired state of the task network on this host.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wanted {
     pub(super) tasks: Vec<TaskLink>,
-    /// Of this instance.
+    /// This instance's address block.
     pub(super) block: Option<Block>,
-    /// None: nobody has said yet, so what is there stays.
+    /// The other instances. `None` until a controller has sent them, in which case existing routes to peers are left
+    /// alone.
     pub(super) peers: Option<Vec<Peer>>,
-    /// Peers of the same network are reached over the overlay as well.
+    /// Whether even peers in this host's subnet are reached over the VXLAN overlay.
     pub(super) overlay_only: bool,
-    /// Peers are reached through tunnels or not at all.
+    /// Whether peers may be reached only through WireGuard tunnels.
     pub(super) encrypted: bool,
-    /// By which this host is known in tunnels, if it can have any.
+    /// This host's WireGuard public key, if it can use WireGuard.
     pub(super) public_key: Option<PublicKey>,
-    /// Addresses of tasks outside their instance's block, by that block.
+    /// Task addresses that lie outside their instance's block, keyed by that block.
     pub(super) routed: BTreeMap<Block, Vec<Ipv4Addr>>,
     /// Addresses of this host's tasks that get no route, because the host needs them for something else.
     pub(super) hidden: BTreeSet<Ipv4Addr>,
 }
 
-/// What is, of ours; and the networks that this host is in.
+/// The kernel's current state: Berth's links, routes and tunnels, and the networks that this host is in.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observed {
-    /// By name.
+    /// Berth's links, by name.
     pub(super) links: BTreeMap<String, Link>,
     pub(super) routes: BTreeSet<Route>,
     pub(super) neighbours: BTreeSet<Neighbour>,
-    /// Of the overlay.
+    /// The forwarding database entries of the VXLAN overlay.
     pub(super) forwarding: BTreeSet<Forwarding>,
-    /// None: there are none, or none like those that are wanted.
+    /// The WireGuard configuration. `None` if it is missing, or has a form that Berth never configures.
     pub(super) tunnels: Option<Tunnels>,
     pub(super) subnets: Vec<Subnet>,
-    /// The destinations and gateways of routes that are not ours, without default routes.
+    /// The destinations and gateways of routes that Berth did not create, excluding default destinations.
     pub(super) foreign: BTreeSet<Block>,
 }
 
-/// A link of ours.
+/// A network link that Berth created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) index: u32,
     pub(super) is_up: bool,
-    /// Its first address.
+    /// The link's first IPv4 address.
     pub(super) address: Option<Ipv4Addr>,
 }
 
@@ -62,7 +64,7 @@ pub(super) struct Subnet {
     pub(super) link: String,
 }
 
-/// The way to a task of this host, or to all of another's.
+/// A route to a task on this host, or to the tasks of another host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Route {
     pub(super) to: Block,
@@ -70,7 +72,7 @@ pub(super) struct Route {
     pub(super) link: String,
 }
 
-/// Whose hardware address is known without asking.
+/// A permanent neighbour entry, which maps an IP address to a MAC address without ARP.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Neighbour {
     pub(super) link: String,
@@ -78,27 +80,27 @@ pub(super) struct Neighbour {
     pub(super) hardware: [u8; 6],
 }
 
-/// On which host a hardware address of the overlay is.
+/// A VXLAN forwarding entry, which maps an overlay MAC address to its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Forwarding {
     pub(super) hardware: [u8; 6],
     pub(super) host: Ipv4Addr,
 }
 
-/// One change.
+/// One change to the kernel's network state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     RemoveLink(String),
-    /// Makes both ends, and everything at the task's.
+    /// Creates a task's veth pair and configures the task's end.
     AddTaskLink(TaskLink),
-    /// Makes the overlay, with the address that it has.
+    /// Creates the VXLAN link with this address.
     AddOverlay(Ipv4Addr),
-    /// Makes the link of the tunnels, with the address that it has and no tunnel.
+    /// Creates the WireGuard link with this address and no peers.
     AddTunnel(Ipv4Addr),
-    /// Gives the link to other hosts its address back.
+    /// Restores the address of the VXLAN or WireGuard link.
     AddressLink(&'static str, Ipv4Addr),
     RaiseLink(String),
-    /// These, and no others.
+    /// Replaces the whole WireGuard configuration.
     SetTunnels(Tunnels),
     RemoveRoute(Route),
     RemoveNeighbour(Neighbour),
@@ -108,18 +110,18 @@ pub(super) enum Step {
     PutRoute(Route),
 }
 
-/// What should be, in the terms of what is.
+/// The desired state as kernel table entries, so that it can be compared with the observed state.
 #[derive(Default)]
 struct Tables {
     routes: BTreeSet<Route>,
     neighbours: BTreeSet<Neighbour>,
     forwarding: BTreeSet<Forwarding>,
     ends: BTreeSet<End>,
-    /// The link to other hosts that is needed: one or none.
+    /// The link that is needed to reach other hosts, if any: the overlay or the WireGuard link.
     outward: Option<&'static str>,
 }
 
-/// The steps, in an order in which each finds what it needs.
+/// Returns the steps from the observed state to the desired state, in dependency order.
 pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
     let tables = tables(wanted, observed);
     let keeps_peers = wanted.peers.is_none();
@@ -128,14 +130,14 @@ pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
         name => wanted.tasks.iter().any(|task| task.name == name),
     };
     let is_of_peer = |link: &str| wanted.tasks.iter().all(|task| task.name != link);
-    // What hangs on a link goes with it.
+    // Deleting a link also deletes its routes and neighbours, so they need no separate step.
     let goes_alone = |link: &str| !observed.links.contains_key(link) || is_wanted(link);
     let stays = |link: &str| keeps_peers && is_of_peer(link);
     let mut steps: Vec<Step> =
         observed.links.keys().filter(|name| !is_wanted(name)).cloned().map(Step::RemoveLink).collect();
     let routes = observed.routes.difference(&tables.routes);
     let routes = routes.filter(|route| goes_alone(&route.link) && !stays(&route.link));
-    // One to the same addresses is replaced in one step.
+    // A route whose destination is still wanted is replaced in one step rather than removed first.
     let destinations: BTreeSet<Block> = tables.routes.iter().map(|new| new.to).collect();
     let routes = routes.filter(|route| !destinations.contains(&route.to));
     steps.extend(routes.cloned().map(Step::RemoveRoute));
@@ -153,7 +155,7 @@ pub(super) fn plan(wanted: &Wanted, observed: &Observed) -> Vec<Step> {
     steps
 }
 
-/// Links to make, or to make whole again.
+/// Returns the steps that create missing links and repair existing ones.
 fn links(wanted: &Wanted, observed: &Observed, outward: Option<&'static str>) -> Vec<Step> {
     let mut steps = Vec::new();
     for task in &wanted.tasks {
@@ -179,7 +181,7 @@ fn links(wanted: &Wanted, observed: &Observed, outward: Option<&'static str>) ->
     steps
 }
 
-/// The tunnels that should be, unless they are.
+/// Returns the desired WireGuard configuration if it differs from the observed one.
 fn tunnels(wanted: &Wanted, observed: &Observed, tables: &Tables) -> Option<Tunnels> {
     let own = wanted.public_key.filter(|_| tables.outward == Some(TUNNEL))?;
     let tunnels = Tunnels { own, port: tunnel::PORT, ends: tables.ends.clone() };
@@ -203,7 +205,7 @@ fn tables(wanted: &Wanted, observed: &Observed) -> Tables {
 // === impl Wanted ===
 
 impl Wanted {
-    /// The addresses of a peer's tasks. One that a task of this host still has stays here.
+    /// Returns the address blocks to route to a peer. Excludes addresses that a task on this host still uses.
     fn behind(&self, peer: Peer) -> BTreeSet<Block> {
         let routed = self.routed.get(&peer.block).into_iter().flatten();
         let remote = routed.filter(|address| self.tasks.iter().all(|task| task.address != **address));
@@ -214,7 +216,7 @@ impl Wanted {
 // === impl Step ===
 
 impl Step {
-    /// The link that it is about.
+    /// Returns the name of the link that this step affects.
     pub(super) fn link(&self) -> &str {
         match self {
             Self::RemoveLink(name) | Self::RaiseLink(name) => name,
@@ -249,7 +251,7 @@ impl Tables {
             return self.add_routes(&wanted.behind(peer), Some(peer.address), &subnet.link);
         }
         if own.is_none() {
-            // Who has no block has no end of the overlay.
+            // An instance without an address block has no overlay address.
             return;
         }
         self.outward = Some(OVERLAY);
@@ -261,7 +263,7 @@ impl Tables {
         self.forwarding.insert(Forwarding { hardware, host: peer.address });
     }
 
-    /// Without both keys there is no way at all.
+    /// Adds a WireGuard tunnel to a peer. Unless both hosts have a key, the peer gets no route at all.
     fn add_tunnel(&mut self, peer: Peer, wanted: &Wanted) {
         let (Some(_), Some(_), Some(public_key)) = (wanted.block, wanted.public_key, peer.public_key) else {
             return;

@@ -1,7 +1,7 @@
-//! Which address a task gets.
+//! Allocates task addresses from the instance's block.
 //!
-//! The one after the last that was given, round the block: whoever still knows an address of a task that is gone, a
-//! client or a table of connections, does not find another task behind it soon.
+//! Addresses are assigned round-robin. A client or a connection table that still has a stopped task's address is then
+//! unlikely to reach another task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::limits::ADDRESS_REST;
 
-/// See the module.
+/// A round-robin allocator of task addresses.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     last: Option<Ipv4Addr>,
@@ -21,7 +21,7 @@ pub(super) struct Pool {
 // === impl Pool ===
 
 impl Pool {
-    /// The next address that nobody has or had a moment ago.
+    /// Allocates the next address that is neither in use nor recently released.
     pub(super) fn take(&mut self, block: Block, used: &BTreeSet<Ipv4Addr>, now: Instant) -> Option<Ipv4Addr> {
         self.freed.retain(|_, at| now.duration_since(*at) < ADDRESS_REST);
         let is_free = |address: &Ipv4Addr| !used.contains(address) && !self.freed.contains_key(address);
@@ -31,7 +31,7 @@ impl Pool {
         Some(address)
     }
 
-    /// Nobody has this address any more.
+    /// Releases an address, which can be reused after a delay.
     pub(super) fn give_back(&mut self, address: Ipv4Addr, now: Instant) {
         self.freed.insert(address, now);
     }

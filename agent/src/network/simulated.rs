@@ -1,7 +1,8 @@
 //! The task network and the resolver of a simulated instance (`--sim-full`). Neither touches the kernel.
 //!
-//! The controllers send such an instance all that they send a real one. It retains only its own address block and the
-//! digests that resume a session: a thousand copies of the fleet's peers and DNS names would not fit into one process.
+//! The controllers send a simulated instance everything that they send a real one. It retains only its own address
+//! block and the digests that resume a session: a thousand copies of the fleet's peers and DNS names would not fit into
+//! one process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -27,7 +28,7 @@ use crate::manifest::DesiredTask;
 /// The addresses of simulated hosts, which are not routed anywhere. Source: RFC 2544.
 const HOSTS: Block = Block::around(Ipv4Addr::new(198, 18, 0, 0), 15);
 
-/// Between two attempts to find a free address.
+/// Interval between attempts to find a free address.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The network of one simulated instance.
@@ -51,20 +52,21 @@ pub struct WatchedName {
 struct State {
     pool: Pool,
     addresses: BTreeMap<String, Ipv4Addr>,
-    /// How many records the watched name has here.
+    /// The number of records that this instance last received for the watched name.
     watched_size: Option<usize>,
 }
 
 // === impl SimulatedNetwork ===
 
 impl SimulatedNetwork {
-    /// That of the instance with this number.
+    /// Creates the network of the simulated instance with this number.
     pub(crate) fn new(number: usize, watched: Option<Arc<WatchedName>>) -> Arc<Self> {
         let host_address = HOSTS.task_addresses().nth(number).unwrap_or_else(|| HOSTS.first());
         Arc::new(Self { host_address, block: watch::Sender::new(None), state: Mutex::default(), watched })
     }
 
-    /// Requests what a host with a task network and a resolver requests.
+    /// Fills in the hello message like a real host with a task network and a resolver, so that the controllers send the
+    /// same updates.
     pub(crate) fn complete(&self, hello: &mut wire::Hello) {
         hello.address = self.host_address.to_string();
         (hello.takes_names, hello.ignores_network) = (true, false);
@@ -75,7 +77,7 @@ impl SimulatedNetwork {
         });
     }
 
-    /// Whether the message is about the network or DNS names. If so, it needs no further handling.
+    /// Consumes a network or DNS message and returns true. Returns false for all other messages.
     pub(crate) fn consume(&self, message: &wire::ControllerMessage) -> bool {
         match &message.message {
             Some(Message::Network(whole)) => drop(self.block.send_replace(whole.block.parse().ok())),
@@ -87,7 +89,7 @@ impl SimulatedNetwork {
         true
     }
 
-    /// The address of a task, which is the same for all its containers. Waits for the block and for a free address.
+    /// Returns a task's address, which all its containers share. Waits for the instance's block and for a free address.
     pub(crate) async fn attach(&self, task: &DesiredTask) -> Ipv4Addr {
         let given = task.interface.as_ref().and_then(|interface| interface.address.parse().ok());
         if let Some(given) = given {
@@ -122,7 +124,8 @@ impl SimulatedNetwork {
         Some(address)
     }
 
-    /// Decodes only a piece that mentions the watched name. Controllers cut an update between its entries.
+    /// Looks for the watched name in a chunk of a DNS update, and decodes the chunk only if it contains the name.
+    /// Controllers never split an entry across chunks.
     fn search(&self, piece: &[u8]) {
         let Some(watched) = &self.watched else { return };
         if memchr::memmem::find(piece, watched.name.as_bytes()).is_some()
@@ -151,7 +154,7 @@ impl SimulatedNetwork {
 // === impl WatchedName ===
 
 impl WatchedName {
-    /// Adds its metrics to the registry.
+    /// Creates the watched name and adds its metrics to the registry.
     pub(crate) fn register(name: &str, registry: &mut Registry) -> Arc<Self> {
         let watched =
             Self { name: name.to_owned(), hosts: Family::default(), changed_at_ms: Gauge::default() };

@@ -1,8 +1,8 @@
-//! Tunnels to other hosts, for what is to be encrypted between them: WireGuard, in the kernel or, where that has none, in
-//! a program beside the agent. `wg` speaks for either.
+//! WireGuard tunnels that encrypt task traffic between hosts. Uses the kernel's WireGuard if available, and otherwise a
+//! `wireguard-go` process. Both are configured with `wg`.
 //!
-//! The private key of this host is in a file that nobody else reads, and `wg` is told it on its standard input. It is on
-//! no command line, in no log and in no message.
+//! The host's private key is stored in a file that only the agent can read, and is passed to `wg` on standard input. It
+//! never appears on a command line, in a log or in a message.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,47 +15,49 @@ use super::link::TUNNEL;
 use crate::program::run;
 use crate::secret_file;
 
-/// Where hosts listen for each other: next to the ports of Berth's programs, and below those that the kernel gives to
-/// whoever asks for any. At WireGuard's usual port, 51820, people have tunnels of their own.
+/// The WireGuard UDP port. It is next to Berth's other ports and below the ephemeral range. WireGuard's usual port,
+/// 51820, is left free for the operator's own tunnels.
 pub(crate) const PORT: u16 = 7_412;
-/// What a tunnel adds to a packet: IPv4, UDP, WireGuard's header and its authentication. Source: WireGuard's whitepaper, 5.4.6.
+/// The bytes that a tunnel adds to a packet: the IPv4, UDP and WireGuard headers and the authentication tag. Source:
+/// WireGuard's whitepaper, 5.4.6.
 pub(super) const HEADERS: u32 = 20 + 8 + 16 + 16;
 
 const KEY_FILE: &str = "wireguard.key";
-/// What the program of [`start`] makes its device of.
+/// The TUN device that `wireguard-go` needs. See [`start`].
 const TUN: &str = "/dev/net/tun";
 
-/// Who this host is to others. Not to be printed: it has the private key.
+/// This host's WireGuard key pair. Never print it, because it contains the private key.
 pub(super) struct Identity {
     private_key: String,
     pub(super) public_key: PublicKey,
 }
 
-/// All tunnels of a host.
+/// The WireGuard configuration of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Tunnels {
-    /// By which others know it.
+    /// The host's own public key.
     pub(super) own: PublicKey,
-    /// Where it listens.
+    /// The UDP port that the host listens on.
     pub(super) port: u16,
     pub(super) ends: BTreeSet<End>,
 }
 
-/// The other end of a tunnel.
+/// A WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
     pub(super) public_key: PublicKey,
     pub(super) host: SocketAddrV4,
-    /// Whose addresses are there, and none else.
+    /// The peer's allowed IPs: the only addresses that are routed to it or accepted from it.
     pub(super) blocks: BTreeSet<Block>,
 }
 
-/// How the tunnels are set now; none when nobody can tell, or in a way in which they are never set here.
+/// Reads the current WireGuard configuration. Returns `None` if it cannot be read, or has a form that Berth never
+/// configures.
 pub(super) async fn observe() -> Option<Tunnels> {
     Tunnels::read(&run("wg", &["show", TUNNEL, "dump"], "").await.ok()?)
 }
 
-/// Whether tunnels can be had without the kernel's help.
+/// Checks that `wireguard-go` can be used in place of the kernel's WireGuard.
 pub(super) async fn check_program() -> Result<(), String> {
     let needed = "this kernel has no WireGuard: install wireguard-go";
     run("wireguard-go", &["--version"], "").await.map_err(|error| format!("{needed} ({error})"))?;
@@ -63,13 +65,13 @@ pub(super) async fn check_program() -> Result<(), String> {
     if has_device { Ok(()) } else { Err(format!("this kernel has neither WireGuard nor {TUN}")) }
 }
 
-/// Makes the device by a program, which goes on after this agent and ends when its device is taken away.
+/// Creates the WireGuard link by starting `wireguard-go`, which outlives the agent and exits when the link is deleted.
 pub(super) async fn start() -> Result<(), String> {
-    // In a session of its own, so that what interrupts the agent does not interrupt tasks; it says on its output why it
-    // fails, and with a level of its own to log it would keep ours open.
+    // Use a new session, so that a signal that interrupts the agent does not interrupt task traffic. `wireguard-go`
+    // prints errors to standard output, and would keep the agent's pipes open if `LOG_LEVEL` were set.
     let line = format!("LOG_LEVEL= exec wireguard-go {TUNNEL} >&2");
     let started = run("setsid", &["sh", "-c", &line], "").await;
-    // Before the reason it says at length that a kernel could do it as well.
+    // Use only the last line. The reason follows a long notice about WireGuard support in the kernel.
     let reason = |error: String| format!("wireguard-go: {}", error.lines().last().unwrap_or_default());
     started.map(drop).map_err(reason)
 }
@@ -77,7 +79,7 @@ pub(super) async fn start() -> Result<(), String> {
 // === impl Identity ===
 
 impl Identity {
-    /// The one that is kept in this folder, made at the first time.
+    /// Loads the key pair from the directory, or generates and stores one on first use.
     pub(super) async fn open(folder: &Path) -> Result<Self, String> {
         let installed = run("wg", &["--version"], "").await;
         installed.map_err(|error| format!("install wireguard-tools ({error})"))?;
@@ -100,7 +102,7 @@ impl Identity {
         Ok(Self { private_key, public_key })
     }
 
-    /// Sets the tunnels; those that stay are not interrupted.
+    /// Applies the WireGuard configuration without interrupting unchanged tunnels.
     pub(super) async fn set(&self, tunnels: &Tunnels) -> Result<(), String> {
         run("wg", &["syncconf", TUNNEL, "/dev/stdin"], &tunnels.script(&self.private_key)).await.map(drop)
     }
@@ -109,7 +111,7 @@ impl Identity {
 // === impl End ===
 
 impl End {
-    /// Its addresses as `wg` writes them.
+    /// Returns the peer's allowed IPs in the format of `wg`.
     fn allowed(&self) -> String {
         self.blocks.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
@@ -118,7 +120,8 @@ impl End {
 // === impl Tunnels ===
 
 impl Tunnels {
-    /// What `wg` tells of a device: a line for itself, which begins with its private key, and one for each peer.
+    /// Parses the output of `wg show dump`: one line for the interface, which starts with its private key, and one line
+    /// for each peer.
     fn read(dump: &str) -> Option<Self> {
         let mut lines = dump.lines().map(|line| line.split('\t').collect::<Vec<_>>());
         let (own, port) = match lines.next()?.as_slice() {
@@ -136,7 +139,7 @@ impl Tunnels {
         Some(Self { own, port, ends: lines.map(end).collect::<Option<_>>()? })
     }
 
-    /// What `wg` is told.
+    /// Renders the configuration file for `wg syncconf`.
     fn script(&self, private_key: &str) -> String {
         let mut text =
             format!("[Interface]\nPrivateKey = {}\nListenPort = {}\n", private_key.trim(), self.port);
@@ -162,7 +165,7 @@ mod tests {
         Tunnels { own: PublicKey::new([1; 32]), port: PORT, ends: [end(2), end(3)].into() }
     }
 
-    /// As `wg` prints them.
+    /// Formats the tunnels as `wg show dump` prints them.
     fn dump(tunnels: &Tunnels) -> String {
         let own = format!("secret\t{}\t{}\toff\n", tunnels.own, tunnels.port);
         let line = |end: &End| {

@@ -1,4 +1,4 @@
-//! The nftables rules that translate the virtual IP address of a service to one of its tasks. Pure.
+//! Renders the nftables rules that translate the virtual IP address of a service to one of its tasks. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use berth_proto::agent::v1 as wire;
 
-/// The largest prime that fits a conntrack zone.
+/// The modulus for conntrack zone ids: the largest prime that fits their 16 bits.
 const ZONES: u64 = 65_521;
 
 /// Virtual IP addresses and their targets.
@@ -33,7 +33,8 @@ impl VirtualIps {
             return Ok(());
         }
         let served = || self.0.iter().filter(|(_, targets)| !targets.is_empty());
-        // A UDP flow would stay with a stopped task for as long as the client sends. Another zone makes it a new flow.
+        // A UDP flow would stay bound to a stopped task for as long as the client keeps sending. Changing the conntrack
+        // zone with the targets starts a new flow.
         writeln!(
             text,
             "\tchain virtual_zones {{\n\t\ttype filter hook prerouting priority raw; policy accept;"
@@ -52,7 +53,8 @@ impl VirtualIps {
             let (count, choices) = (choices.len(), choices.join(", "));
             writeln!(text, "\t\tip daddr {address} dnat to numgen random mod {count} map {{ {choices} }}")?;
         }
-        // The range is routed to the host, whose own servers must not respond for a service without tasks.
+        // Virtual IPs are routed to the host, so reject those of services without tasks. Otherwise the host's own
+        // servers would respond.
         let all = self.0.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         writeln!(
             text,

@@ -1,4 +1,4 @@
-//! What controllers say of VPCs, and which of their addresses this host must leave alone.
+//! The VPC configuration from the controllers, and the addresses that this host must not route to tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use berth_proto::agent::v1::vpc_listener::Scope;
 /// The VPCs of the region, as far as this instance needs them. The default VPC has an empty id.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Vpcs {
-    /// By id.
+    /// The subnets, by id.
     pub(super) subnets: BTreeMap<String, Subnet>,
     pub(super) listeners: Vec<Listener>,
     pub(super) tasks: Vec<Task>,
@@ -20,7 +20,7 @@ pub(super) struct Vpcs {
 pub(super) struct Subnet {
     pub(super) vpc_id: String,
     pub(super) cidr: Block,
-    /// The block of the VPC that contains it.
+    /// The CIDR block of the VPC that contains the subnet.
     pub(super) vpc_cidr: Block,
     pub(super) has_way_out: bool,
     pub(super) has_balancer: bool,
@@ -29,7 +29,7 @@ pub(super) struct Subnet {
 /// A port that proxies serve.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Listener {
-    /// None: every address of every host.
+    /// The listener's address, or `None` for every address of every host.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) port: u16,
     pub(super) scope: Scope,
@@ -40,25 +40,25 @@ pub(super) struct Listener {
 pub(super) struct Task {
     pub(super) address: Ipv4Addr,
     pub(super) subnet_id: String,
-    /// The block of its instance, if its address needs a route of its own.
+    /// The address block of the task's instance, if the task's address needs a separate route.
     pub(super) via: Option<Block>,
 }
 
-/// Addresses that mean something else on this host. A route to a task must never hide one of them.
+/// Addresses that this host needs for other purposes. A route to a task must never shadow one of them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reserved {
     /// The networks that this host is in or has a route to, and its gateways.
     pub(super) networks: BTreeSet<Block>,
-    /// Its controllers and DNS servers.
+    /// The addresses of this host's controllers and DNS servers.
     pub(super) servers: BTreeSet<Ipv4Addr>,
-    /// Other hosts.
+    /// The addresses of the other hosts.
     pub(super) peers: BTreeSet<Ipv4Addr>,
 }
 
 // === impl Vpcs ===
 
 impl Vpcs {
-    /// An entry that cannot be read is left out, which only ever blocks traffic.
+    /// Parses the VPC configuration. Invalid entries are skipped, which can only block traffic, never allow it.
     pub(super) fn from_message(message: &wire::FleetNetwork) -> Self {
         let subnet = |subnet: &wire::VpcSubnet| {
             let read = Subnet {
@@ -99,7 +99,7 @@ impl Vpcs {
         self.tasks.iter().filter(|task| task.via.is_none() || !reserved.contains(task.address))
     }
 
-    /// The addresses that need a route, by the block of their instance.
+    /// Returns the task addresses that need a separate route, keyed by the block of their instance.
     pub(super) fn routes(&self, reserved: &Reserved) -> BTreeMap<Block, Vec<Ipv4Addr>> {
         let mut routes: BTreeMap<Block, Vec<Ipv4Addr>> = BTreeMap::new();
         for (via, address) in self.usable(reserved).filter_map(|task| Some((task.via?, task.address))) {

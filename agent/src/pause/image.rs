@@ -1,23 +1,23 @@
-//! The image of pause containers: a program that does nothing, for as long as it takes. As the first process of a task with
-//! `pidMode` task it leaves the burial of orphans to the kernel.
+//! The image of pause containers: a binary that sleeps for ever. As PID 1 of a task whose `pidMode` is `task`, it lets
+//! the kernel reap orphaned processes.
 //!
-//! It is made here, of a few instructions, so that no registry is needed for it.
+//! The binary is assembled here from a few machine instructions, so the image needs no registry.
 
-/// The number changes with the program.
+/// The name of the pause image. Increase the tag whenever the binary changes.
 pub(super) const NAME: &str = "berth-pause:2";
-/// The program in the image.
+/// The path of the binary in the image.
 pub(super) const PROGRAM: &str = "/pause";
 
-/// Where the program is loaded; a multiple of every size of a page.
+/// The load address of the binary, which is a multiple of every page size.
 const BASE: u64 = 0x0040_0000;
 const HEADER_BYTES: u16 = 64;
 const SEGMENT_BYTES: u16 = 56;
-/// Source: the ELF specification, `e_machine`.
+/// The machine type of x86-64. Source: the ELF specification, `e_machine`.
 const X86_64: u16 = 62;
-/// See [`X86_64`].
+/// The ELF machine type of 64-bit ARM, from the same source as [`X86_64`].
 const AARCH64: u16 = 183;
 
-/// The image's one file, as an archive; none for a processor that the program is not written for.
+/// Returns a tar archive with the pause binary, or `None` for an unsupported CPU architecture.
 pub(super) fn archive(architecture: &str) -> Option<Vec<u8>> {
     let program = match architecture {
         "x86_64" => program(X86_64, &x86_64()),
@@ -33,15 +33,15 @@ pub(super) fn archive(architecture: &str) -> Option<Vec<u8>> {
     archive.into_inner().ok()
 }
 
-/// What `rt_sigaction` reads: SIG_IGN, no flags, no restorer, no mask. Children of whoever ignores SIGCHLD leave no
-/// trace when they end.
+/// The argument of `rt_sigaction`: SIG_IGN, no flags, no restorer, no mask. Children of a process that ignores SIGCHLD
+/// do not become zombies.
 const IGNORE: [u8; 32] = {
     let mut action = [0; 32];
     action[0] = 1;
     action
 };
 
-/// `rt_sigaction(SIGCHLD, IGNORE, NULL, 8)`, then `pause()` again and again.
+/// Returns x86-64 code that calls `rt_sigaction(SIGCHLD, IGNORE, NULL, 8)`, and then `pause()` in a loop.
 fn x86_64() -> Vec<u8> {
     let mut program = vec![
         0xb8, 0x0d, 0x00, 0x00, 0x00, // mov eax, 13 (rt_sigaction)
@@ -58,7 +58,8 @@ fn x86_64() -> Vec<u8> {
     program
 }
 
-/// The same; `ppoll(NULL, 0, NULL, NULL, 0)` again and again, for this processor's kernel has no `pause`.
+/// Returns ARM64 code that ignores SIGCHLD, and then calls `ppoll(NULL, 0, NULL, NULL, 0)` in a loop, because ARM64
+/// Linux has no `pause` system call.
 fn aarch64() -> Vec<u8> {
     let instructions: [u32; 14] = [
         0xd280_0220, // mov x0, 17
@@ -79,7 +80,7 @@ fn aarch64() -> Vec<u8> {
     instructions.into_iter().flat_map(u32::to_le_bytes).chain(IGNORE).collect()
 }
 
-/// An executable of one segment: a header, the segment's header, the instructions.
+/// Builds an ELF executable with one segment: the file header, the program header and the instructions.
 fn program(machine: u16, instructions: &[u8]) -> Vec<u8> {
     const READ_AND_EXECUTE: u32 = 5;
     let begin = u64::from(HEADER_BYTES) + u64::from(SEGMENT_BYTES);
@@ -88,13 +89,15 @@ fn program(machine: u16, instructions: &[u8]) -> Vec<u8> {
     let halves = |values: &[u16]| values.iter().flat_map(|value| value.to_le_bytes()).collect::<Vec<u8>>();
     let words = |values: &[u32]| values.iter().flat_map(|value| value.to_le_bytes()).collect::<Vec<u8>>();
     let longs = |values: &[u64]| values.iter().flat_map(|value| value.to_le_bytes()).collect::<Vec<u8>>();
-    // Executable, machine; version; entry, segments, sections; flags; sizes and counts.
+    // The ELF header: type (executable) and machine; version; entry point, program and section header offsets; flags;
+    // header sizes and counts.
     file.extend(halves(&[2, machine]));
     file.extend(words(&[1]));
     file.extend(longs(&[BASE + begin, u64::from(HEADER_BYTES), 0]));
     file.extend(words(&[0]));
     file.extend(halves(&[HEADER_BYTES, SEGMENT_BYTES, 1, 0, 0, 0]));
-    // To be loaded, how; offset, addresses, sizes in the file and in memory, alignment.
+    // The program header: type (loadable) and permissions; offset, addresses, sizes in the file and in memory,
+    // alignment.
     file.extend(words(&[1, READ_AND_EXECUTE]));
     file.extend(longs(&[0, BASE, BASE, size, size, 0x1_0000]));
     file.extend_from_slice(instructions);
@@ -128,7 +131,7 @@ mod tests {
         std::fs::write(&path, program(X86_64, &x86_64())).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
         let mut child = std::process::Command::new(&path).spawn().unwrap();
-        // It is in its system call, and not gone: a program that faults is.
+        // Wait until the process is blocked in `pause` (system call 34). A binary that crashed would never get there.
         let is_paused = || std::fs::read_to_string(format!("/proc/{}/syscall", child.id()));
         let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
         while !is_paused().unwrap().starts_with("34 ") {

@@ -1,6 +1,6 @@
-//! Sandboxes of gVisor ([`crate::sandbox`]). The containers of a task are in one together, whose first container does nothing but wait. It
-//! starts once the task has its network, which it takes over, and it has the limits of the whole task: for the host, all that they do
-//! is done by the sandbox.
+//! gVisor sandboxes ([`crate::sandbox`]). All containers of a task share one sandbox, whose first container is idle.
+//! The sandbox starts once the task's network is set up, and takes that network over. It has the resource limits of the
+//! whole task, because the host attributes all the containers' usage to the sandbox.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,10 +13,10 @@ use crate::manifest::DesiredTask;
 use crate::runtime::{self, Launch, Status, label};
 use crate::task::hooks::resources;
 
-/// What a sandbox needs for itself, beside what its task may use.
+/// The memory that a sandbox needs for itself, in addition to its task's limit.
 const OWN_MEMORY_MIB: u32 = 64;
 
-/// One of a task.
+/// The first container of a task's gVisor sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Sandbox {
     pub(super) runtime_id: String,
@@ -26,12 +26,12 @@ pub(super) struct Sandbox {
 // === impl Pauses ===
 
 impl Pauses {
-    /// Whether the containers of a task are to be in one.
+    /// Returns whether a task's containers should run in a gVisor sandbox.
     pub(crate) fn wants_sandbox(&self, task: &DesiredTask) -> bool {
         task.keeps_off_host && self.has_sandboxes.load(Relaxed)
     }
 
-    /// Finds out whether there can be any on this host: one is made, and looked at, and taken away.
+    /// Tests whether this host supports sandboxes by creating, inspecting and removing one.
     pub(crate) async fn try_sandbox(&self) -> Result<(), String> {
         let tried = self.make_and_look().await;
         self.has_sandboxes.store(tried.is_ok(), Relaxed);
@@ -60,7 +60,8 @@ impl Pauses {
         tried
     }
 
-    /// Puts the containers of a task whose namespaces are held into a sandbox: the id of its first container.
+    /// Starts the sandbox of a task in the namespaces of its pause container `holder`. Returns the runtime id of the
+    /// sandbox's first container.
     pub(crate) async fn enclose(&self, task: &DesiredTask, holder: &str) -> Result<String, String> {
         let gate = self.change(&task.id, |pause| pause.gate.clone());
         let _turn = gate.lock().await;
@@ -80,7 +81,8 @@ impl Pauses {
         Ok(runtime_id)
     }
 
-    /// The first container of a task's sandbox, if it has one: what the others use is counted there.
+    /// Returns the runtime id of the first container of a task's sandbox, if it has one. The usage of the task's other
+    /// containers is accounted to that container.
     pub(crate) fn sandbox(&self, task_id: &str) -> Option<String> {
         Some(self.of_tasks.lock().get(task_id)?.sandbox.as_ref()?.runtime_id.clone())
     }
@@ -118,7 +120,8 @@ fn first() -> Launch {
     }
 }
 
-/// Whether a sandbox runs, and in the control group that Docker made for it: elsewhere it would keep no limit.
+/// Checks that a sandbox is running, and is in the cgroup that Docker created for it. In any other cgroup, its limits
+/// would not be enforced.
 fn looks_right(found: &Option<runtime::Container>) -> Result<(), String> {
     let running = found.as_ref().filter(|found| found.status == Status::Running);
     let running = running.ok_or("it exited immediately")?;

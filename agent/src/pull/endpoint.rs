@@ -1,7 +1,8 @@
 //! A read-only OCI registry on a loopback port, for the duration of one pull.
 //!
-//! Every local process can connect, so it requires a random password that only the engine gets. It serves one manifest and
-//! what that refers to. `Range` is ignored, because interrupted downloads are resumed behind the endpoint.
+//! Every local process can connect, so it requires a random password that only the container runtime gets. It serves
+//! one manifest and the content that the manifest refers to. `Range` is ignored, because the agent itself resumes
+//! interrupted downloads from the controllers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,7 +38,7 @@ use super::source::Source;
 const USERNAME: &str = "berth";
 const DIGEST_HEADER: &str = "docker-content-digest";
 
-/// It stops listening when dropped.
+/// The loopback registry for one pull. It stops listening when dropped.
 pub(super) struct Endpoint {
     address: SocketAddr,
     credentials: RegistryCredentials,
@@ -56,7 +57,7 @@ struct Served {
     abort: CancellationToken,
 }
 
-/// What a manifest or an index refers to.
+/// The blobs and manifests that a manifest or an index refers to.
 #[derive(Default, Deserialize)]
 struct References {
     config: Option<Descriptor>,
@@ -107,7 +108,7 @@ impl Endpoint {
         Ok(Self { address, credentials, served, _stop: stop })
     }
 
-    /// The name from which the engine pulls.
+    /// Returns the repository name that the container runtime pulls from.
     pub(super) fn repository(&self) -> String {
         format!("{}/image", self.address)
     }
@@ -116,17 +117,19 @@ impl Endpoint {
         &self.credentials
     }
 
-    /// Whether the engine has sent a request.
+    /// Returns whether the container runtime has sent a request.
     pub(super) fn was_reached(&self) -> bool {
         self.served.was_reached.load(Relaxed)
     }
 
-    /// The last error of the controllers. The engine's own message would only name the loopback address.
+    /// Returns the last error from the controllers. The container runtime's own message would only name the loopback
+    /// address.
     pub(super) fn failure(&self) -> Option<String> {
         self.served.failure.lock().clone()
     }
 
-    /// Returns when the pull cannot succeed any more, so that the engine's retries need not be awaited.
+    /// Completes when the pull can no longer succeed, so that the caller need not wait for the container runtime's
+    /// retries.
     pub(super) async fn aborted(&self) {
         self.served.abort.cancelled().await;
     }
@@ -170,7 +173,7 @@ async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>)
     }
     let manifest = match served.source.manifest(&digest).await {
         Ok(manifest) => manifest,
-        // An engine may tolerate that the manifest of another platform is missing.
+        // Do not abort the pull: the container runtime may tolerate a missing manifest for another platform.
         Err(status) if status.code() == Code::NotFound => {
             served.note(&status);
             return unknown("MANIFEST_UNKNOWN");
@@ -180,7 +183,7 @@ async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>)
             return error(StatusCode::BAD_GATEWAY, "UNKNOWN", status.message());
         }
     };
-    // The engine reports a manifest that does not parse.
+    // Ignore parse errors, because the container runtime reports an invalid manifest itself.
     let References { config, layers, manifests } =
         serde_json::from_slice(&manifest.content).unwrap_or_default();
     let descriptors = config.into_iter().chain(layers.into_iter().chain(manifests).flatten());
@@ -188,7 +191,8 @@ async fn manifest(State(served): State<Arc<Served>>, Path(digest): Path<String>)
     ([(CONTENT_TYPE, manifest.media_type)], [(DIGEST_HEADER, digest)], manifest.content).into_response()
 }
 
-/// The size comes from the manifest, so the headers are sent even while the request is queued at a controller.
+/// Serves a blob. Its size comes from the manifest, so the headers are sent even while the request is queued at a
+/// controller.
 async fn blob(State(served): State<Arc<Served>>, Path(digest): Path<String>) -> Response {
     let Some(size) = served.size(&digest) else { return unknown("BLOB_UNKNOWN") };
     let content =

@@ -22,10 +22,11 @@ use crate::limits::{IMAGE_MESSAGE_BYTES, IMAGE_RETRY_PERIOD, IMAGE_SILENCE_TIMEO
 
 type Client = ImagePullsClient<InterceptedService<Channel, Signer>>;
 
-/// The controllers, for one pull.
+/// The controllers from which one pull downloads its image.
 pub(super) struct Source {
     clients: Vec<Client>,
-    /// Counts failovers from a random start, which spreads hosts over the controllers.
+    /// Selects the controller to use, and increases with each failover. It starts at a random value, which spreads
+    /// hosts over the controllers.
     current: AtomicUsize,
     image_use: wire::ImageUse,
     entropy: Entropy,
@@ -38,13 +39,13 @@ pub(super) struct Retry {
     backoff: Backoff,
 }
 
-/// One blob in transit.
+/// The download of one blob.
 struct Download {
     source: Arc<Source>,
     digest: String,
     offset: u64,
     size: u64,
-    /// The open call, and the offset at which it started.
+    /// The open gRPC stream, and the offset at which it started.
     call: Option<(Streaming<wire::ImageBlobChunk>, u64)>,
 }
 
@@ -73,7 +74,7 @@ impl Source {
         let mut retry = Retry::new(IMAGE_RETRY_PERIOD, &self.entropy);
         loop {
             let at = self.current.load(Relaxed);
-            // A pull-through cache may have to fetch it first.
+            // Allow extra time, because a pull-through cache may have to fetch the manifest first.
             match within(IMAGE_RETRY_PERIOD / 2, self.client(at)?.get_image_manifest(request.clone())).await {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => self.fail_over(at, status, &mut retry).await?,
@@ -81,7 +82,7 @@ impl Source {
         }
     }
 
-    /// The content of a blob. The engine verifies its digest.
+    /// Streams the content of a blob. The container runtime verifies its digest.
     pub(super) fn blob(
         self: Arc<Self>,
         digest: String,
@@ -98,9 +99,10 @@ impl Source {
         client.cloned().ok_or_else(|| Status::failed_precondition("no controller address is known"))
     }
 
-    /// Returns the status if the request is not to be repeated.
+    /// Moves to the next controller and waits before a retry. Returns the status as an error if the request should not
+    /// be retried.
     async fn fail_over(&self, at: usize, status: Status, retry: &mut Retry) -> Result<(), Status> {
-        // Concurrent downloads that fail together advance only once.
+        // Concurrent downloads that fail together advance to the next controller only once.
         let _ = self.current.compare_exchange(at, at.wrapping_add(1), Relaxed, Relaxed);
         if retry.pause(&status).await { Ok(()) } else { Err(status) }
     }
@@ -130,7 +132,8 @@ impl Download {
         Ok(None)
     }
 
-    /// The next chunk. It is empty for a heartbeat, and when a busy controller has ended the call early.
+    /// Receives the next chunk of the blob. It is empty for a heartbeat, and when a busy controller has ended the call
+    /// early.
     async fn receive(&mut self, at: usize) -> Result<Bytes, Status> {
         let (chunks, start) = match &mut self.call {
             Some(call) => call,
@@ -160,15 +163,15 @@ impl Download {
 // === impl Retry ===
 
 impl Retry {
-    /// Repeats requests for this long after the first failure.
+    /// Creates a policy that retries requests for `period` after the first failure.
     pub(super) fn new(period: Duration, entropy: &Entropy) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2), entropy.clone());
         Self { period, first_failure: None, backoff }
     }
 
-    /// Waits before the next attempt. Returns false if there is to be none.
+    /// Waits before the next attempt. Returns false if the request should not be retried.
     pub(super) async fn pause(&mut self, status: &Status) -> bool {
-        // `Unimplemented` is not among them: during an upgrade, another controller may have the service.
+        // `Unimplemented` is not a final error: during an upgrade, another controller may have the service.
         let is_final = matches!(
             status.code(),
             Code::PermissionDenied | Code::NotFound | Code::InvalidArgument | Code::FailedPrecondition

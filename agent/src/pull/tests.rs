@@ -1,4 +1,4 @@
-//! The loopback endpoint against controllers that misbehave.
+//! Tests of the loopback endpoint against controllers that misbehave.
 
 use std::net::Ipv4Addr;
 
@@ -18,7 +18,7 @@ use super::*;
 const LAYER: &str = "0123456789";
 const MANIFEST: &str = r#"{"layers": [{"digest": "sha256:1", "size": 10}]}"#;
 
-/// What a controller does with a request for the layer.
+/// How a mock controller responds to a request for the layer.
 #[derive(Clone, Copy)]
 enum Mock {
     /// Sends a heartbeat and two bytes, and ends the call.
@@ -62,7 +62,8 @@ impl ImagePulls for Mock {
     }
 }
 
-/// An endpoint for the manifest `sha256:0`. `None` is a controller of an older version.
+/// Opens an endpoint for the manifest `sha256:0`. A `None` in `controllers` stands for a controller of an older
+/// version.
 fn endpoint(controllers: &[Option<Mock>], shutdown: &Shutdown) -> Endpoint {
     let serve =
         |mock: &Option<Mock>| {
@@ -80,7 +81,7 @@ fn endpoint(controllers: &[Option<Mock>], shutdown: &Shutdown) -> Endpoint {
     Endpoint::open(source, "sha256:0", &entropy, shutdown).unwrap()
 }
 
-/// The whole response to a request.
+/// Sends an HTTP request to the endpoint and returns the whole response.
 async fn send(endpoint: &Endpoint, request: &str, password: &str) -> String {
     let repository = endpoint.repository();
     let mut connection = tokio::net::TcpStream::connect(repository.trim_end_matches("/image")).await.unwrap();

@@ -1,7 +1,7 @@
-//! The Docker runtime: the only place that names bollard.
+//! The Docker runtime. This is the only module that uses bollard.
 //!
-//! Docker may be absent when the agent starts and may go away and come back at any time; then every operation answers
-//! [`Error::Unavailable`] and is repeated by its caller.
+//! Docker may be absent when the agent starts, and may stop or restart at any time. While it is down, every operation
+//! returns [`Error::Unavailable`], and the caller retries.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -56,27 +56,28 @@ use groups::Groups;
 use logfile::LogFile;
 use ranges::Ranges;
 
-/// Docker on this host.
+/// The [`Runtime`] implementation for Docker.
 pub struct Docker {
     endpoint: String,
     instance_id: String,
     clock: Clock,
     client: Mutex<Option<Client>>,
-    /// Whether it was never refused to limit the disk of a container.
+    /// Whether to request disk limits for containers. Cleared once Docker turns out not to support them.
     can_limit_disk: AtomicBool,
     ranges: Arc<Ranges>,
     groups: Groups,
     calls: stall::Calls,
     /// When a health check last got a response to `docker info`.
     described_at: Mutex<Option<tokio::time::Instant>>,
-    /// The folder of the `docker` command's configuration.
+    /// The configuration directory of the `docker` command.
     config: Option<PathBuf>,
 }
 
 // === impl Docker ===
 
 impl Docker {
-    /// Docker at an address such as `unix:///var/run/docker.sock`, seen by one instance. Nothing is connected yet.
+    /// Creates the runtime of one instance for Docker at an address such as `unix:///var/run/docker.sock`. It connects
+    /// on first use.
     #[must_use]
     pub fn new(endpoint: impl Into<String>, instance_id: impl Into<String>, clock: Clock) -> Self {
         let instance_id = instance_id.into();
@@ -94,21 +95,21 @@ impl Docker {
         }
     }
 
-    /// The same, told where the configuration of the `docker` command is that has the host's credentials for registries.
+    /// Sets the configuration directory of the `docker` command, which holds the host's registry credentials.
     #[must_use]
     pub fn with_config(mut self, config: Option<PathBuf>) -> Self {
         self.config = config.or(self.config);
         self
     }
 
-    /// The same, told where its containers are among the control groups: what it has as its `--cgroup-parent`.
+    /// Sets the parent cgroup of Docker's containers, which is the daemon's `--cgroup-parent`.
     #[must_use]
     pub fn with_cgroup_parent(mut self, parent: Option<String>) -> Self {
         self.groups = Groups::new(&self.instance_id, parent);
         self
     }
 
-    /// A client that speaks a version which the engine understands.
+    /// Returns the cached client. On first use, connects and negotiates an API version that Docker supports.
     async fn client(&self) -> Result<Client, Error> {
         if let Some(client) = self.client.lock().clone() {
             return Ok(client);
@@ -124,7 +125,7 @@ impl Docker {
         Ok(client)
     }
 
-    /// Whether it is on this host.
+    /// Returns whether Docker runs on this host.
     fn is_local(&self) -> bool {
         self.socket().is_some()
     }
@@ -155,7 +156,7 @@ impl Docker {
         Ok(state.and_then(|state| state.paused) == Some(true))
     }
 
-    /// The files that a container's log is kept in, if they are within reach.
+    /// Opens a container's log files for direct reading. Returns `None` if the agent cannot access them.
     async fn log_file(
         &self,
         runtime_id: &str,
@@ -174,19 +175,19 @@ impl Docker {
         let most_bytes = config.and_then(|config| logfile::most_bytes(&config));
         let (place, ended) = (file.place(), ended.clone());
         backlog.ask(move || {
-            // Without a bound nothing goes, nor once nothing comes.
+            // Docker discards no log data if the log has no size limit, or once the container has exited.
             let most_bytes = most_bytes.map(|most| if ended.is_cancelled() { u64::MAX } else { most })?;
             Some(Unread { bytes: place.unread().ok()?, most_bytes })
         });
         Some(file)
     }
 
-    /// Chooses ports of the host for the port ranges of a launch, when it has some to publish.
+    /// Chooses host ports for a container's port ranges, if it publishes any.
     async fn choose_ranges(&self, launch: &Launch) -> Result<Option<ranges::Promise>, Error> {
         if !ranges::are_needed(launch) {
             return Ok(None);
         }
-        // What is free on another host cannot be seen from here; its Docker will say.
+        // Free ports on a remote host cannot be checked from here. That host's Docker reports any conflict.
         let is_here = self.is_local();
         let (chooser, launch) = (self.ranges.clone(), launch.clone());
         let choose = move || {
@@ -199,7 +200,7 @@ impl Docker {
         chosen.map_err(|error| Error::Unavailable(format!("choose host ports: {error}")))?.map(Some)
     }
 
-    /// The container that an earlier attempt made under this name, when it is of the same task.
+    /// Returns the id of the container that an earlier attempt created under this name, if it belongs to the same task.
     async fn made_before(&self, launch: &Launch) -> Result<Option<String>, Error> {
         let Some(found) = self.inspect_any(&launch.name).await? else { return Ok(None) };
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
@@ -232,7 +233,7 @@ impl Runtime for Docker {
         if client.info().await.is_ok_and(|about| host::has_containerd_images(&about))
             && self.can_limit_disk.swap(false, Relaxed)
         {
-            // It takes the limit without a word, and keeps nobody to it.
+            // With this image store, Docker silently accepts a disk limit but does not enforce it.
             tracing::info!(
                 "this engine uses the containerd image store, which does not support container disk limits"
             );
@@ -335,7 +336,7 @@ impl Runtime for Docker {
         let limits_disk = launch.disk_limit_mib.is_some() && self.can_limit_disk.load(Relaxed);
         let mut created = create(limits_disk).await;
         if limits_disk && let Some(error) = created.as_ref().err().filter(|error| is_about_storage(error)) {
-            // A property of the host: it is told once, and not asked for again.
+            // This is a property of the host, so log it once and stop requesting disk limits.
             tracing::info!(error = %error, "this engine does not support container disk limits");
             self.can_limit_disk.store(false, Relaxed);
             created = create(false).await;
@@ -357,7 +358,7 @@ impl Runtime for Docker {
         let _call = self.calls.begin(Duration::ZERO);
         let client = self.client_with_timeout(limits::START_TIMEOUT).await?;
         let started = client.start_container(runtime_id, None).await.map_err(explain);
-        // Docker has its ports now, or did not get them.
+        // Release the reserved ports: Docker has either bound them or failed to.
         self.ranges.release(runtime_id);
         started.inspect(|()| self.calls.note_start())
     }
@@ -373,7 +374,7 @@ impl Runtime for Docker {
 
     async fn pause(&self, runtime_id: &str) -> Result<(), Error> {
         match self.client().await?.pause_container(runtime_id).await {
-            // It is paused, or does not run.
+            // A 409 means that the container is either already paused or not running.
             Err(error) if is_status(&error, 409) && self.is_paused(runtime_id).await? => Ok(()),
             paused => paused.map_err(explain),
         }
@@ -381,14 +382,14 @@ impl Runtime for Docker {
 
     async fn resume(&self, runtime_id: &str) -> Result<(), Error> {
         match self.client().await?.unpause_container(runtime_id).await {
-            // Older engines say 500, newer ones 409.
+            // For a container that is not paused, older Docker versions return 500 and newer ones 409.
             Err(_) if !self.is_paused(runtime_id).await? => Ok(()),
             resumed => resumed.map_err(explain),
         }
     }
 
     async fn remove(&self, runtime_id: &str) -> Result<(), Error> {
-        // With its anonymous volumes, which nobody could find again.
+        // Also remove the container's anonymous volumes, which could not be identified afterwards.
         let options = RemoveContainerOptions { v: true, ..Default::default() };
         match self.client().await?.remove_container(runtime_id, Some(options)).await {
             Err(error) if !is_status(&error, 404) => Err(explain(error)),
@@ -440,7 +441,7 @@ impl Runtime for Docker {
         let stream = async move {
             match docker.log_file(&runtime_id, since_ns.unwrap_or(i64::MIN), &ended, &backlog).await {
                 Some(file) => logs::follow(file, ended),
-                // Not on this host, or not for us to read.
+                // The log files are on another host or not readable, so use Docker's API.
                 None => {
                     backlog.ask(|| None);
                     docker.logs(&runtime_id, LogOptions { follow: true, tail: None, since_ns })
@@ -463,7 +464,7 @@ impl Runtime for Docker {
     }
 
     async fn disk_use(&self) -> Option<DiskUse> {
-        // The path that another host's Docker tells means nothing here.
+        // A remote Docker reports a data path that does not exist on this host.
         let client = if self.is_local() { self.client().await.ok()? } else { return None };
         host::disk_use(&client).await
     }

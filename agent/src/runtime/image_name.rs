@@ -1,14 +1,14 @@
 //! The names under which a host stores images of the built-in registry.
 //!
-//! An engine attaches `NAME@DIGEST` only to an image that it pulled from NAME itself. These images arrive through a loopback
-//! address, so their digest is recorded in a tag instead: `NAME:berth-sha256-HEX`.
+//! Docker attaches `NAME@DIGEST` only to an image that it pulled from NAME itself. These images arrive through a
+//! loopback address, so their digest is recorded in a tag instead: `NAME:berth-sha256-HEX`.
 
-/// Tags that begin with it are reserved.
+/// The prefix of the image tags that Berth reserves.
 const PREFIX: &str = "berth-";
-/// Source: the OCI distribution specification. It truncates a SHA-512 digest.
+/// The maximum length of a tag, to which a SHA-512 digest is truncated. Source: the OCI distribution specification.
 const TAG_LENGTH: usize = 128;
 
-/// The reference without its tag and digest.
+/// Returns an image reference without its tag and digest.
 #[must_use]
 pub fn repository(reference: &str) -> &str {
     let without_digest = reference.split('@').next().unwrap_or(reference);
@@ -18,20 +18,20 @@ pub fn repository(reference: &str) -> &str {
     }
 }
 
-/// The digest in `NAME@DIGEST`.
+/// Returns the digest of a reference of the form `NAME@DIGEST`.
 #[must_use]
 pub fn digest(reference: &str) -> Option<&str> {
     reference.split_once('@').map(|(_, digest)| digest)
 }
 
-/// The local name of the image with this digest in the repository of `reference`.
+/// Returns the local name of the image with this digest in the repository of `reference`.
 #[must_use]
 pub fn by_digest(reference: &str, digest: &str) -> String {
     let tag: String = PREFIX.chars().chain(digest.replace(':', "-").chars()).take(TAG_LENGTH).collect();
     format!("{}:{tag}", repository(reference))
 }
 
-/// The name from which containers of a built-in image are created.
+/// Returns the local image name from which containers of a built-in registry image are created.
 #[must_use]
 pub fn local(reference: &str) -> String {
     digest(reference).map_or_else(|| reference.to_owned(), |digest| by_digest(reference, digest))
@@ -49,7 +49,7 @@ pub fn recorded_digest(name: &str) -> Option<String> {
     encoded(name)?.strip_prefix("sha256-").map(|hex| format!("sha256:{hex}"))
 }
 
-/// Whether an engine could match the reference to this image ID, as it does for any prefix of one.
+/// Returns whether Docker could match the reference to this image ID, as it does for any prefix of an ID.
 #[must_use]
 pub fn matches_id(reference: &str, id: &str) -> bool {
     id.trim_start_matches("sha256:").starts_with(reference.trim_start_matches("sha256:"))

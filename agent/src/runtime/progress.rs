@@ -1,4 +1,4 @@
-//! How far a pull is: written by whoever pulls, read by whoever asks.
+//! Tracks the progress of an image pull, which the pull updates and other code reads.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::limits::LAYERS_PER_IMAGE;
 
-/// The layers of an image on their way.
+/// The download progress of each layer of an image.
 #[derive(Debug, Default)]
 pub struct PullProgress(Mutex<BTreeMap<String, Layer>>);
 
@@ -17,28 +17,28 @@ struct Layer {
     is_done: bool,
 }
 
-/// How far a pull is.
+/// A snapshot of an image pull's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// That the registry has told of.
+    /// The number of layers that the registry has reported.
     pub layers: u32,
-    /// That are on the host.
+    /// The number of layers that are complete on the host.
     pub layers_done: u32,
-    /// That came.
+    /// The bytes downloaded so far.
     pub bytes: u64,
-    /// Of layers whose size is known.
+    /// The total size of the layers whose size is known.
     pub total_bytes: u64,
 }
 
 // === impl PullProgress ===
 
 impl PullProgress {
-    /// There is this layer.
+    /// Records that the image has this layer.
     pub fn found(&self, layer: &str) {
         self.change(layer, |_| {});
     }
 
-    /// So much of a layer has come.
+    /// Records how many bytes of a layer have been downloaded, and its total size.
     pub fn came(&self, layer: &str, bytes: u64, total_bytes: u64) {
         self.change(layer, |layer| {
             layer.bytes = layer.bytes.max(bytes);
@@ -46,12 +46,12 @@ impl PullProgress {
         });
     }
 
-    /// All of a layer has come; it is still to be unpacked.
+    /// Records that a layer is fully downloaded but not yet unpacked.
     pub fn downloaded(&self, layer: &str) {
         self.change(layer, |layer| layer.bytes = layer.total_bytes);
     }
 
-    /// A layer is on the host.
+    /// Records that a layer is complete on the host.
     pub fn done(&self, layer: &str) {
         self.change(layer, |layer| {
             layer.bytes = layer.total_bytes;
@@ -59,7 +59,7 @@ impl PullProgress {
         });
     }
 
-    /// The sum.
+    /// Returns the progress summed over all layers.
     pub fn told(&self) -> Progress {
         let layers = self.0.lock();
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

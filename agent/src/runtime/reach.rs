@@ -1,4 +1,4 @@
-//! What people may do with a container that runs: commands in it, files of it.
+//! The interface for running commands in a container and copying files to and from it.
 
 use std::pin::Pin;
 
@@ -14,67 +14,65 @@ use super::Error;
 pub struct ExecOptions {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// It gets a terminal.
+    /// Whether to allocate a terminal for the command.
     pub tty: bool,
-    /// How large that is.
+    /// The initial size of the terminal.
     pub size: Option<TerminalSize>,
 }
 
-/// How large a terminal is, in characters.
+/// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TerminalSize {
-    /// Of a line.
     pub columns: u16,
-    /// Lines.
     pub rows: u16,
 }
 
-/// What a command prints: whether to standard error, and what.
+/// A command's output, as chunks of (whether it is from stderr, bytes).
 pub type Output = BoxStream<'static, Result<(bool, Bytes), Error>>;
 
-/// What a command reads.
+/// A command's standard input.
 pub type Input = Pin<Box<dyn AsyncWrite + Send>>;
 
-/// A tar archive.
+/// A tar archive, as a stream of bytes.
 pub type Archive = BoxStream<'static, Result<Bytes, std::io::Error>>;
 
-/// What a path leads to.
+/// The kind of file at a path in a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// A directory.
     Directory,
-    /// Something that is none.
+    /// Any file that is not a directory.
     Other,
-    /// Nothing.
+    /// The path does not exist.
     Missing,
 }
 
-/// A command that runs.
+/// The id and streams of a running command.
 pub struct ExecStreams {
-    /// By which the runtime knows it.
+    /// The container runtime's id for the command.
     pub id: String,
-    /// Ends with the command.
+    /// The command's output. The stream ends when the command exits.
     pub output: Output,
-    /// Shutting it down is the end of its standard input.
+    /// The command's standard input. Shut it down to send EOF.
     pub input: Input,
 }
 
-/// Into containers that run.
+/// Runs commands in containers and copies their files.
 #[async_trait]
 pub trait Reach: Send + Sync {
     /// Starts a command in a container.
     async fn exec(&self, runtime_id: &str, options: &ExecOptions) -> Result<ExecStreams, Error>;
-    /// Tells a command how large its terminal is.
+    /// Resizes a command's terminal.
     async fn exec_resize(&self, id: &str, size: TerminalSize) -> Result<(), Error>;
-    /// With what a command ended; none while it runs.
+    /// Returns a command's exit code, or `None` while it is running.
     async fn exec_exit_code(&self, id: &str) -> Result<Option<i32>, Error>;
-    /// Hangs up on a command, and kills it if that does not end it. One that has ended needs neither.
+    /// Sends SIGHUP to a command, and kills it if it keeps running. Does nothing if the command has exited.
     async fn exec_end(&self, runtime_id: &str, id: &str) -> Result<(), Error>;
-    /// The first process of a container, if it runs on this machine under a number that means the same here.
+    /// Returns the PID of a container's main process, if it runs on this machine and the PID is valid in the agent's
+    /// namespace.
     async fn first_process(&self, runtime_id: &str) -> Result<Option<u32>, Error>;
-    /// A file or a directory of a container.
+    /// Reads a file or directory of a container as a tar archive.
     async fn read_files(&self, runtime_id: &str, path: &str) -> Result<Archive, Error>;
-    /// What is at a path of a container.
+    /// Returns the kind of file at a path in a container.
     async fn stat_file(&self, runtime_id: &str, path: &str) -> Result<FileKind, Error>;
     /// Unpacks an archive into a directory of a container.
     async fn write_files(&self, runtime_id: &str, path: &str, archive: Archive) -> Result<(), Error>;

@@ -1,7 +1,7 @@
-//! A runtime without containers: scripted, cheap and deterministic.
+//! A simulated container runtime that is scripted, cheap and deterministic.
 //!
-//! Unit tests and processes with thousands of agents use it. What a container does is written in the name of its image
-//! ([`script`]). Nothing is spawned: whatever is to happen later waits in one list and is delivered by [`events`].
+//! It is used by unit tests and by processes that run thousands of agents. A container's image name describes its
+//! behaviour ([`script`]). Nothing is spawned: future events wait in one list and are delivered by [`events`].
 //!
 //! [`events`]: Runtime::events
 
@@ -31,25 +31,26 @@ mod world;
 use script::Script;
 use world::{State, World};
 
-/// Exit code of a process that SIGKILL ended.
+/// The exit code of a process killed by SIGKILL.
 const KILLED: i32 = 137;
 
-/// How a simulated host behaves.
+/// The settings of a simulated host.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How long a container takes to start.
     pub start_latency: Duration,
     /// How long it takes to list the containers.
     pub list_latency: Duration,
-    /// The list shows every container as running, as Docker's does for one that exited while its disk was full.
+    /// Whether the container list shows every container as running, as Docker does for a container that exited while
+    /// the disk was full.
     pub has_stale_list: bool,
-    /// What the host offers.
+    /// The host's resources and capabilities.
     pub host: Host,
-    /// How full its disk is, if that is known.
+    /// The host's disk usage, if known.
     pub disk: Option<DiskUse>,
 }
 
-/// A simulated runtime. Clones are the same runtime: containers outlive the agent that made them.
+/// A simulated runtime. Clones share their state, so containers outlive the agent that created them.
 #[derive(Clone)]
 pub struct Sim {
     options: Arc<Options>,
@@ -62,7 +63,7 @@ pub struct Sim {
 
 impl Default for Options {
     fn default() -> Self {
-        // All that a host with Docker can do: what runs there is to be placed here too.
+        // Offer all capabilities of a Docker host, so that any task that fits on a real host can be placed here.
         let of_api =
             (17..=32).map(|minor| format!("com.amazonaws.ecs.capability.docker-remote-api.1.{minor}"));
         let capabilities = [
@@ -124,25 +125,25 @@ impl Default for Options {
 // === impl Sim ===
 
 impl Sim {
-    /// A host with no containers.
+    /// Creates a simulated runtime with no containers.
     #[must_use]
     pub fn new(options: Options, clock: Clock, entropy: Entropy) -> Self {
         Self { options: Arc::new(options), clock, entropy, world: Arc::default() }
     }
 
-    /// Makes the runtime answer nothing, or answer again, as when its daemon is restarted.
+    /// Makes the runtime unavailable or available again, as during a daemon restart.
     pub fn set_down(&self, is_down: bool) {
         self.world.state.lock().is_down = is_down;
         self.world.changed.notify_waiters();
     }
 
-    /// How many containers were created since the beginning.
+    /// Returns the total number of containers created so far.
     #[must_use]
     pub fn launches(&self) -> u64 {
         self.world.state.lock().launches
     }
 
-    /// Ends a container, as if its process had, with nobody asking.
+    /// Makes a container exit with `code`, as if its process had exited by itself.
     pub fn exit(&self, runtime_id: &str, code: i32) {
         let now = self.clock.unix_ms();
         let mut state = self.world.state.lock();
@@ -339,7 +340,7 @@ impl Runtime for Sim {
         Box::pin(futures::stream::iter([Ok(record)]))
     }
 
-    /// A simulated container has nothing that could be described.
+    /// Returns `None`, because a simulated container has no details.
     async fn describe(&self, _: &str) -> Result<Option<Details>, Error> {
         Ok(None)
     }

@@ -1,6 +1,6 @@
-//! Sizes as Docker writes them.
+//! Parses sizes in Docker's notation.
 
-/// How many bytes a text means: `10m`, `512k`, `1g`, a number of bytes.
+/// Parses a size such as `10m`, `512k`, `1g` or a plain number into bytes.
 pub(crate) fn bytes(text: &str) -> Option<usize> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);

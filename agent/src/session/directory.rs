@@ -1,12 +1,13 @@
-//! Whom to call: the controllers that the operator named, and those that controllers told of.
+//! The controller addresses to connect to: those that the operator configured, and those learned from controllers.
 //!
-//! A fleet outlives the controllers that its agents were configured with. What was told last is remembered in the ledger;
-//! what was configured is tried as well, for ever, because what was told may be old or not reachable from here.
+//! Agents outlive the controllers that they were configured with, so the latest learned addresses are stored in the
+//! ledger. The configured addresses are always tried too, because the learned ones may be stale or unreachable from
+//! this host.
 
 use crate::channels::is_address;
 use crate::limits;
 
-/// Addresses of controllers, in the order in which they are tried, round and round.
+/// The controller addresses, which are tried in round-robin order.
 #[derive(Debug)]
 pub(super) struct Directory {
     configured: Vec<String>,
@@ -17,7 +18,7 @@ pub(super) struct Directory {
 // === impl Directory ===
 
 impl Directory {
-    /// Begins anywhere: agents that begin at random places spread over the controllers.
+    /// Creates a directory that starts at offset `begin`. A random offset spreads agents over the controllers.
     pub(super) fn new(configured: Vec<String>, told: Vec<String>, begin: u64) -> Self {
         let mut directory = Self { configured, told, next: 0 };
         let count = u64::try_from(directory.addresses().count().max(1)).unwrap_or(1);
@@ -25,7 +26,7 @@ impl Directory {
         directory
     }
 
-    /// The controller to try next; none when none was ever named.
+    /// Returns the next controller to try, or `None` if no address is known.
     pub(super) fn next(&mut self) -> Option<String> {
         let count = self.addresses().count();
         let next = self.addresses().nth(self.next % count.max(1))?.to_owned();
@@ -33,11 +34,12 @@ impl Directory {
         Some(next)
     }
 
-    /// Takes over what a controller told. Gives what is to be remembered; nothing when it was known.
+    /// Replaces the learned addresses with those that a controller sent. Returns the addresses to store, or `None` if
+    /// nothing changed.
     pub(super) fn learn(&mut self, addresses: Vec<String>) -> Option<Vec<String>> {
         let usable = addresses.into_iter().filter(|address| is_address(address));
         let told: Vec<_> = usable.take(limits::CONTROLLERS_TOLD).collect();
-        // A controller that is not a member yet, or no more, knows of nobody.
+        // Ignore an empty list, which comes from a controller that is not currently a member of the Raft cluster.
         if told.is_empty() || told == self.told {
             return None;
         }
@@ -45,7 +47,7 @@ impl Directory {
         Some(told)
     }
 
-    /// Every address, each once.
+    /// Returns all known addresses, without duplicates.
     pub(super) fn all(&self) -> Vec<String> {
         self.addresses().map(str::to_owned).collect()
     }

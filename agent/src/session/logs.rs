@@ -1,4 +1,4 @@
-//! Logs for people: a controller asks for them on the session and gets them on a stream of their own.
+//! Streams container logs to users. A controller requests a log on the session, and receives it on a separate stream.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::task::{timestamp, unix_ms};
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
-/// The log streams of one session. They end with it.
+/// The log streams of one session, which are closed when the session ends.
 pub(super) struct Logs {
     client: Client,
     engine: Handle,
@@ -29,7 +29,7 @@ pub(super) struct Logs {
     open: Arc<Mutex<HashMap<String, CancellationToken>>>,
 }
 
-/// A type with a name: tonic asks for `'static`, and the compiler loses sight of that in a boxed trait object.
+/// A named stream type, because tonic requires `'static` and the compiler fails to infer that for a boxed trait object.
 struct Chunks(BoxStream<'static, wire::LogChunk>);
 
 // === impl Logs ===
@@ -97,9 +97,10 @@ impl Stream for Chunks {
     }
 }
 
-/// The containers of a task that is over: forgotten by the engine, and kept by the runtime for a while, for this.
+/// Finds the containers of a finished task. The agent's engine has forgotten them, but they stay in the container
+/// runtime for a while so that their logs can be read.
 async fn left_over(request: &wire::OpenLogs, runtime: &dyn Runtime) -> Vec<Located> {
-    // A runtime that does not answer has no log to give either.
+    // If the container runtime is unavailable, the logs cannot be read either.
     let listed = runtime.list().await.unwrap_or_default();
     let label = |listed: &Listed, name: &str| listed.labels.get(name).cloned().unwrap_or_default();
     listed
@@ -150,7 +151,7 @@ fn cut(head: &wire::LogChunk, record: &LogRecord) -> Vec<wire::LogChunk> {
     record.bytes.chunks(limits::LOG_CHUNK_BYTES).map(chunk).collect()
 }
 
-/// Says whose log this is, so that even the end of an empty one means something to the controller.
+/// Returns the first chunk, which identifies the request, so that the controller can match even an empty log to it.
 fn announcement(request: &wire::OpenLogs) -> wire::LogChunk {
     wire::LogChunk {
         request_id: request.request_id.clone(),

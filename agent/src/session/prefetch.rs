@@ -1,4 +1,4 @@
-//! Images that are fetched before their tasks arrive. The newest word of the controller is what counts.
+//! Pulls images before their tasks arrive. The controller's latest request replaces earlier ones.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::task::hooks::image::Images;
 
-/// Fetches as long as its session is open.
+/// The image prefetcher of one session, which stops when the session ends.
 pub(super) struct Prefetch {
     wanted: watch::Sender<wire::Prefetch>,
     scope: Shutdown,
@@ -27,7 +27,8 @@ impl Prefetch {
                     images.fetch_ahead(&wanted).await;
                 }
             };
-            // Cancel-safe: a pull continues if a task waits for it, and is otherwise begun again by the task that needs it.
+            // Cancel-safe: a pull continues if a task is waiting for it. Otherwise the task that needs the image starts
+            // the pull again.
             tokio::select! {
                 () = token.cancelled() => {}
                 () = fetch => {}
@@ -37,7 +38,7 @@ impl Prefetch {
         Self { wanted, scope }
     }
 
-    /// What is not fetched yet of what was wanted before is left.
+    /// Sets the images to prefetch, replacing any earlier request that has not been started.
     pub(super) fn want(&self, wanted: wire::Prefetch) {
         self.wanted.send_replace(wanted);
     }

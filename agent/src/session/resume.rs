@@ -1,22 +1,23 @@
-//! What the agent retains of DNS names and of the task network from one session to the next, so that it is not sent again.
+//! Retains DNS names and the task network from one session to the next, so that the controller need not resend them.
 
 use berth_model::task_network::view::merge_digests;
 use berth_proto::agent::v1 as wire;
 use berth_proto::agent::v1::controller_message::Message as Down;
 
-/// See the module. It is in memory only: a restarted agent receives everything.
+/// The state that is carried over to the next session. It is in memory only, so a restarted agent receives everything
+/// again.
 #[derive(Debug, Default)]
 pub(super) struct Retained {
-    /// For the next hello.
+    /// The digests of the retained data, to send in the next hello.
     pub(super) digests: wire::Resume,
-    /// The network, with all updates applied.
+    /// The task network, with all updates applied.
     pub(super) network: wire::FleetNetwork,
 }
 
 // === impl Retained ===
 
 impl Retained {
-    /// Records the digests in a message. A controller that predates them sends everything, which clears them.
+    /// Records the digests in a message. A controller that predates digests sends the full data, which clears them.
     pub(super) fn note(&mut self, message: &wire::ControllerMessage) {
         match &message.message {
             Some(Down::Network(whole)) => self.digests.network.clone_from(&whole.digests),

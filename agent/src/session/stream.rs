@@ -1,4 +1,4 @@
-//! An open session: what comes down is followed, what is in the outbox goes up.
+//! Runs an open session: applies the controller's messages, and sends the reports in the outbox.
 
 use std::time::Duration;
 
@@ -20,15 +20,16 @@ use crate::channels::Client;
 use crate::ledger::Verdict;
 use crate::{lease, limits};
 
-/// A controller that names no interval.
+/// The heartbeat interval if the controller specifies none.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(1);
-/// An interval that would only burn the processor.
+/// The minimum heartbeat interval. A shorter one would only waste CPU.
 const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(50);
-/// Intervals without a word after which the other side is gone; the controller counts the same.
+/// The number of heartbeat intervals without a message after which the peer is considered dead. The controller uses the
+/// same number.
 const SILENT_INTERVALS: u32 = 3;
-/// How long the end of a session may take when this agent ends.
+/// How long to wait for the controller to close the session when the agent shuts down.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// Room that reports leave for heartbeats and replies.
+/// The slots of the outbound channel that reports leave free for heartbeats and replies.
 const RESERVED_SLOTS: usize = 4;
 
 pub(super) struct Stream<'a> {
@@ -36,23 +37,24 @@ pub(super) struct Stream<'a> {
     directory: &'a mut Directory,
     sender: mpsc::Sender<Box<wire::AgentMessage>>,
     logs: Logs,
-    /// Where the session is with.
+    /// The address of this session's controller.
     controller: &'a str,
     prefetch: Prefetch,
     retained: &'a mut Retained,
-    /// The pieces of an update of names that is not complete.
+    /// The pieces received so far of an incomplete DNS names update.
     names: Vec<u8>,
-    /// What was last reported in this session.
+    /// The host health that was last reported in this session.
     health: wire::HostHealth,
     heartbeat_interval: Duration,
     heard_at: Instant,
-    /// Heartbeats sent since then. They are counted because a stall of this process is not silence of the controller.
+    /// The number of heartbeats sent since `heard_at`. They are counted, rather than the elapsed time, so that a stall
+    /// of this process is not mistaken for a silent controller.
     unanswered: u32,
-    /// The controller sends heartbeats, so their absence means something.
+    /// Whether the controller has sent a heartbeat. Only then does silence count as a failure.
     hears_heartbeats: bool,
-    /// When the reports that are gathering are sent.
+    /// When to send the current batch of reports.
     send_at: Option<Instant>,
-    /// When reports without an acknowledgement are sent again.
+    /// When to resend unacknowledged reports.
     resend_at: Option<Instant>,
 }
 
@@ -105,26 +107,26 @@ impl<'a> Stream<'a> {
                     self.take_leave(inbound).await;
                     return Ok(());
                 }
-                // Cancel-safe: a tick that is not taken is due at once the next time. Ahead of messages, so that a long
-                // update does not delay it.
+                // Cancel-safe: a missed tick fires immediately on the next poll. This branch precedes incoming
+                // messages, so that a long update does not delay heartbeats.
                 _ = heartbeat.tick() => {
                     self.beat()?;
                     self.request_lease();
                 }
-                // Cancel-safe: a message that is half-read stays in the stream's buffer.
+                // Cancel-safe: a partly read message stays in the stream's buffer.
                 message = inbound.message() => match message? {
                     Some(message) => self.receive(message).await?,
                     None => return Err(Error::Ended),
                 },
-                // Cancel-safe: a notification that is not taken is kept for the next wait.
+                // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.parts.outbox.changed(), if self.send_at.is_none() => {
                     self.send_at = Some(Instant::now() + self.parts.report_delay);
                 }
-                // Cancel-safe: as above.
+                // Cancel-safe: an unconsumed notification is retained for the next wait.
                 () = self.parts.usage.looked() => self.tell_usage()?,
-                // Cancel-safe: the moment is kept outside.
+                // Cancel-safe: the deadline is stored in `self`.
                 () = sleep_until(self.send_at) => self.send(),
-                // Cancel-safe: the moment is kept outside.
+                // Cancel-safe: the deadline is stored in `self`.
                 () = sleep_until(self.resend_at) => {
                     tracing::info!(reports = self.parts.outbox.backlog(), "reports are not acknowledged; sending them again");
                     self.resend_at = None;
@@ -134,15 +136,16 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Says that this agent ends, so that nothing new is meant for it, and waits a moment until that was heard.
+    /// Notifies the controller that the agent is shutting down, so that no new tasks are placed here, and waits briefly
+    /// for the session to close.
     async fn take_leave(self, mut inbound: tonic::Streaming<wire::ControllerMessage>) {
         if self.push(Up::Goodbye(wire::Goodbye {})).is_err() {
             return;
         }
-        // The end of what is sent ends the session also where the word is not known.
+        // Closing the outbound stream ends the session even with a controller that does not understand `Goodbye`.
         drop(self.sender);
         let ended = async { while let Ok(Some(_)) = inbound.message().await {} };
-        // Cancel-safe: nothing is done with what comes.
+        // Cancel-safe: incoming messages are discarded.
         let _ = tokio::time::timeout(FAREWELL, ended).await;
     }
 
@@ -198,7 +201,7 @@ impl<'a> Stream<'a> {
             Some(Down::ReadUsage(question)) => {
                 let answer = usage::answer(self.parts, question).await;
                 match self.push(Up::Usage(answer)) {
-                    // Whoever asked asks again.
+                    // Drop the response if the channel is full. The caller will retry.
                     Err(Error::Stuck) => Ok(()),
                     result => result,
                 }
@@ -231,12 +234,13 @@ impl<'a> Stream<'a> {
                 self.hears_heartbeats = true;
                 Ok(())
             }
-            // A second welcome says nothing new; a message without content is of a version to come.
+            // Ignore a repeated welcome, and an empty message, which is of a type from a newer version.
             Some(Down::Welcome(_)) | None => Ok(()),
         }
     }
 
-    /// An update is applied when its last piece arrives, so the resolver never has half of it.
+    /// Buffers a piece of a DNS names update. The update is applied when its last piece arrives, so the resolver never
+    /// sees a partial one.
     fn add_names(&mut self, mut piece: wire::NamesUpdate) -> Result<(), Error> {
         self.names.append(&mut piece.names);
         if self.names.len() > limits::MESSAGE_BYTES {
@@ -284,7 +288,7 @@ impl<'a> Stream<'a> {
             return Err(Error::Silent { silent_ms: self.heard_at.elapsed().as_millis() });
         }
         if self.send_at.is_none() && self.sender.capacity() > RESERVED_SLOTS {
-            // Whatever a full channel has kept back.
+            // Send any reports that were held back while the channel was full.
             self.send_at = Some(Instant::now());
         }
         self.parts.health.note_progress();
@@ -293,17 +297,17 @@ impl<'a> Stream<'a> {
             self.health = health;
         }
         match self.push(Up::Heartbeat(wire::Heartbeat {})) {
-            // The connection's own pings find out whether anybody is there.
+            // Skip the heartbeat if the channel is full. The connection's keepalive pings detect a dead peer.
             Err(Error::Stuck) => Ok(()),
             result => result,
         }
     }
 
-    /// Only hosts with fenced tasks need a lease.
+    /// Requests a renewal of the host's lease. Only hosts with fenced tasks need a lease.
     fn request_lease(&self) {
         if self.parts.ledger.manifest().tasks.values().any(|task| task.is_fenced) {
             let requested_at_ms = u64::try_from(lease::now().unwrap_or_default().as_millis()).unwrap_or(0);
-            // The next heartbeat tries again.
+            // If the send fails, the next heartbeat retries.
             let _ = self.push(Up::RenewLease(wire::Lease { requested_at_ms }));
         }
     }
@@ -314,13 +318,15 @@ impl<'a> Stream<'a> {
         while self.sender.capacity() > RESERVED_SLOTS {
             let Some(message) = self.parts.outbox.next_message() else { break };
             has_sent = true;
-            // There is room: only an ended session can refuse, and the next one takes everything back.
+            // The channel has room, so this fails only if the session has ended. The next session then resends all
+            // unacknowledged reports.
             let _ = self.push(message);
         }
         self.expect_acknowledgement(has_sent);
     }
 
-    /// What tasks used since the last look. Where there is no room for it, the next look will do.
+    /// Sends the latest resource usage samples. They are skipped if the channel is nearly full, because the next
+    /// sampling round sends new ones.
     fn tell_usage(&self) -> Result<(), Error> {
         let told = self.parts.usage.latest(self.parts.clock.unix_ms());
         if (told.tasks.is_empty() && told.host.is_none()) || self.sender.capacity() <= RESERVED_SLOTS {

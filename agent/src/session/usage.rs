@@ -1,11 +1,11 @@
-//! What tasks use, for whoever asks through a controller.
+//! Responds to a controller's requests for the resource usage of a task.
 
 use berth_proto::agent::v1 as wire;
 
 use super::Parts;
 use crate::task::timestamp;
 
-/// The answer to a question.
+/// Returns a task's usage samples and the progress of its image pulls.
 pub(super) async fn answer(parts: &Parts, question: wire::ReadUsage) -> wire::Usage {
     let since_ms = question.since_seconds.map_or(i64::MIN, |seconds| {
         parts.clock.unix_ms().saturating_sub(i64::from(seconds).saturating_mul(1_000))

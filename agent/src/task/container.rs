@@ -1,4 +1,4 @@
-//! One container of a task: how far it is, and what is to be said of it.
+//! The state of one container of a task, and the details that are reported about it.
 
 use berth_model::core::port_range::PortRange;
 use berth_model::ecs::task::step::{Action, Health, Seen, Stage};
@@ -7,52 +7,51 @@ use berth_proto::ecs::v1 as ecs;
 use crate::limits;
 use crate::runtime;
 
-/// Exit code of a process that SIGKILL ended.
+/// The exit code of a process killed by SIGKILL.
 pub(crate) const KILLED: i32 = 137;
 
-/// How a container ended.
+/// The details of a container's exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
-    /// Unknown when it vanished.
+    /// The exit code. `None` if the container disappeared.
     pub code: Option<i32>,
-    /// It used more memory than it may.
+    /// Whether the container was killed for exceeding its memory limit.
     pub out_of_memory: bool,
-    /// When.
+    /// The exit time, in Unix milliseconds.
     pub at_ms: i64,
-    /// Why, when it is not a matter of its exit code.
+    /// The reason for the exit, if the exit code does not explain it.
     pub reason: String,
-    /// What it wrote last, when that was looked up.
+    /// The container's last log lines, if they were read.
     pub last_log_lines: Vec<String>,
 }
 
-/// One container.
+/// The agent's state of one container of a task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Container {
-    /// What the next step is decided by.
+    /// The observed state from which the task's next step is decided.
     pub seen: Seen,
-    /// The runtime's id, from its creation on.
+    /// The container runtime's id for the container, once it is created.
     pub runtime_id: Option<String>,
-    /// The image it runs.
     pub image: runtime::Image,
-    /// Why it ended or was never launched.
+    /// Why the container exited or was never launched.
     pub reason: String,
-    /// What it wrote last, once it ended other than it should.
+    /// The container's last log lines, after an abnormal exit.
     pub last_log_lines: Vec<String>,
-    /// Ports of the host that lead to it.
+    /// The host ports that are bound to the container's ports.
     pub network_bindings: Vec<ecs::NetworkBinding>,
-    /// How often it was started again in place.
+    /// The number of times the container was restarted in place.
     pub restarts: u32,
-    /// With what the run before this one ended.
+    /// The exit code of the container's previous run.
     pub last_exit_code: Option<i32>,
-    /// How often it was removed again because ports that were chosen for it were taken.
+    /// The number of times the container was removed because its chosen host ports were in use.
     lost_ports: u32,
-    /// An exit that was seen before the start was answered.
+    /// An exit that was observed before the call to start the container returned.
     early_exit: Option<Exit>,
-    /// The end of the run before this one.
+    /// The exit time of the container's previous run, in Unix milliseconds.
     last_exit_ms: Option<i64>,
 }
 
-/// Every port of a binding, in the container and on the host: one, or those of a range.
+/// Returns the (container port, host port) pairs of a binding, which is a single port or a range.
 pub(crate) fn pairs(binding: &ecs::NetworkBinding) -> impl Iterator<Item = (u16, u16)> + use<> {
     let range = |text: &Option<String>| text.as_deref().and_then(|text| text.parse::<PortRange>().ok());
     let ranges = range(&binding.container_port_range).zip(range(&binding.host_port_range));
@@ -64,7 +63,7 @@ pub(crate) fn pairs(binding: &ecs::NetworkBinding) -> impl Iterator<Item = (u16,
 // === impl Exit ===
 
 impl Exit {
-    /// A process that ended by itself or by a signal.
+    /// Returns the exit of a process that ended by itself or by a signal.
     #[must_use]
     pub fn with_code(code: i32, at_ms: i64) -> Self {
         Self {
@@ -76,14 +75,14 @@ impl Exit {
         }
     }
 
-    /// A container that was removed behind our back.
+    /// Returns the exit of a container that something other than the agent removed.
     #[must_use]
     pub fn vanished(at_ms: i64) -> Self {
         let reason = "ContainerVanishedError: No container matching saved ID found".to_owned();
         Self { code: None, out_of_memory: false, at_ms, reason, last_log_lines: Vec::new() }
     }
 
-    /// What the runtime says of a container that ended.
+    /// Returns the exit details that the container runtime reports for an exited container.
     #[must_use]
     pub fn of(container: &runtime::Container, now_ms: i64) -> Self {
         Self {
@@ -95,10 +94,10 @@ impl Exit {
         }
     }
 
-    /// Why a container ended that was asked to, or was not.
+    /// Returns the exit reason. `was_asked` is true if the agent was stopping the container.
     fn reason(&self, was_asked: bool) -> &str {
-        // Where the kernel has a tree of control groups for each resource, Docker says it of all containers of a task that used
-        // too much together: also of those that the kernel let live.
+        // With cgroup v1, Docker flags all containers of a task that exceeded its shared memory limit as OOM-killed,
+        // even those that the kernel did not kill. So ignore the flag if the agent stopped the container.
         if self.out_of_memory && !was_asked {
             "OutOfMemoryError: Container killed due to memory usage"
         } else {
@@ -151,7 +150,7 @@ impl Container {
         }
     }
 
-    /// It is made anew, with other ports.
+    /// Resets the container after a port conflict, so that it is recreated with other host ports.
     pub(super) fn lost_ports(&mut self) {
         if self.completes(Action::Start) {
             self.early_exit = None;
@@ -161,7 +160,8 @@ impl Container {
         }
     }
 
-    /// Whether other ports may be chosen for it: one that ran keeps those it had.
+    /// Returns whether the container may be recreated with other host ports. A container that has already run keeps its
+    /// ports.
     #[must_use]
     pub fn may_choose_ports_again(&self) -> bool {
         self.seen.started_at_ms.is_none() && self.lost_ports < limits::PORT_ATTEMPTS
@@ -171,13 +171,14 @@ impl Container {
         if self.completes(action) {
             self.early_exit = None;
             self.seen.stage = Stage::Stopped;
-            // A container that ran once has exited; that it could not be started again changes nothing about it.
+            // A failed restart is not a launch failure: the container still counts as having run and exited.
             self.seen.failed = self.seen.started_at_ms.is_none();
             self.explain(reason);
         }
     }
 
-    /// It will not be launched, and the task goes on without it. Nobody may take it for one that has run.
+    /// Abandons the container's launch while the task continues. It is marked as failed, so that it is not mistaken for
+    /// a container that has run.
     pub(super) fn give_up(&mut self, reason: &str) {
         self.begin(Action::Discard);
         self.seen.failed = true;
@@ -190,7 +191,8 @@ impl Container {
             return;
         }
         if self.seen.busy == Some(Action::Start) {
-            // The event was faster than the answer, which says whether it ran at all.
+            // The exit event arrived before the result of the start call, which determines whether the container ran at
+            // all.
             self.early_exit = Some(exit.clone());
             return;
         }

@@ -1,6 +1,6 @@
-//! What happens around the start and the stop of a container, one file a concern.
+//! Builds a container's [`Launch`] and prepares what it needs, with one hook module per concern.
 //!
-//! Each hook adds its part to the launch, or does something before it or after it. They share nothing but the launch.
+//! Each hook adds its part to the launch, or does work before or after it. Hooks share nothing but the launch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,30 +23,29 @@ pub mod resources;
 pub mod secrets;
 pub mod volumes;
 
-/// What a launch depends on beside its task.
+/// The host-level settings and services that a launch depends on.
 #[derive(Clone, Copy)]
 pub struct Surroundings<'a> {
-    /// The instance's id.
     pub instance_id: &'a str,
-    /// Between SIGTERM and SIGKILL when the task definition does not say.
+    /// The default time between SIGTERM and SIGKILL, if the task definition sets none.
     pub stop_timeout: Duration,
-    /// What the runtime keeps of the log of a container in blocking mode.
+    /// How many bytes of log the container runtime retains for a container that logs in blocking mode.
     pub log_spool_bytes: u64,
-    /// What the container may ask, where that is possible.
+    /// The task metadata and credentials endpoint, if this host provides one.
     pub endpoint: Option<&'a Endpoint>,
-    /// Ports of the host that others have or may get.
+    /// The host ports that are in use or reserved elsewhere.
     pub taken_ports: &'a Arc<Requirements>,
-    /// Where files for the container are, where that is possible.
+    /// The store for files that are mounted into containers, if this host provides one.
     pub files: Option<&'a TaskFiles>,
 }
 
-/// What a hook may know.
+/// The task and container definition that a hook works on.
 pub(super) struct Context<'a> {
     task: &'a Task,
     container: &'a ecs::ContainerDefinition,
 }
 
-/// The launch of one container of a task; none for a position that it does not have.
+/// Builds the launch of the task's container at index `at`. Returns `None` if the index is out of range.
 #[must_use]
 pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<Launch> {
     let container = task.desired().definition.containers.get(at)?;
@@ -78,14 +77,15 @@ pub fn launch(task: &Task, at: usize, surroundings: Surroundings<'_>) -> Option<
     Some(launch)
 }
 
-/// What one container of a task is labelled with; none for a position that it does not have.
+/// Returns the labels of the task's container at index `at`, or `None` if the index is out of range.
 #[must_use]
 pub fn labels(task: &Task, at: usize, instance_id: &str) -> Option<BTreeMap<String, String>> {
     let container = task.desired().definition.containers.get(at)?;
     Some(Context { task, container }.labels(instance_id))
 }
 
-/// Between SIGTERM and SIGKILL. 0 is no answer, as for the ECS agent: nobody means to be killed at once.
+/// Returns the time between SIGTERM and SIGKILL. As in the ECS agent, 0 selects the default rather than an immediate
+/// kill.
 #[must_use]
 pub fn stop_timeout(container: &ecs::ContainerDefinition, default: Duration) -> Duration {
     container
@@ -102,7 +102,7 @@ fn pair(name: &str, value: String) -> ecs::KeyValuePair {
 // === impl Context ===
 
 impl Context<'_> {
-    /// Unique on the host, and telling to a person: `berth-FAMILY-REVISION-NAME-TASK`.
+    /// Returns a readable container name that is unique on the host: `berth-FAMILY-REVISION-NAME-TASK`.
     fn unique_name(&self, name: &str) -> String {
         let message = &self.task.desired().definition.message;
         let id = &self.task.desired().id;

@@ -1,4 +1,4 @@
-//! What a task says of itself.
+//! Builds the status reports that the agent sends for a task.
 
 use berth_model::ecs::task::step::{Health, Stage};
 use berth_proto::agent::v1 as wire;
@@ -9,7 +9,7 @@ use super::{Container, Task};
 // === impl Task ===
 
 impl Task {
-    /// The whole task as it is, under a version of its own; none when nothing changed since the last.
+    /// Returns a full report with a new version, or `None` if nothing changed since the last report.
     pub fn take_report(&mut self) -> Option<wire::TaskReport> {
         if !std::mem::take(&mut self.is_dirty) {
             return None;
@@ -18,7 +18,7 @@ impl Task {
         Some(self.report())
     }
 
-    /// The whole task as it is, under the version of the newest report.
+    /// Returns a full report of the task's current state, without incrementing the version.
     #[must_use]
     pub fn report(&self) -> wire::TaskReport {
         let names = self.desired().definition.containers.iter();
@@ -48,8 +48,8 @@ impl Task {
         }
     }
 
-    /// ECS's status, as far as it is seen from here; controllers know of more. Without an address of its own a task is never
-    /// DEPROVISIONING.
+    /// Returns the task's ECS status as the agent sees it. Controllers add further statuses. Only a task with its own
+    /// IP address is ever DEPROVISIONING.
     #[must_use]
     pub fn last_status(&self) -> &'static str {
         if self.is_leaving {
@@ -65,7 +65,8 @@ impl Task {
         }
     }
 
-    /// ECS: of the essential containers with a health check, any unhealthy makes it unhealthy, any unknown unknown.
+    /// Returns the task's health as ECS does: the worst status of its essential containers that have a health check, in
+    /// the order unhealthy, unknown, healthy.
     fn health(&self) -> ecs::HealthStatus {
         let definition = &self.desired().definition;
         let checked = definition.containers.iter().zip(&definition.order).zip(&self.containers);
@@ -84,14 +85,14 @@ impl Task {
     }
 }
 
-/// Milliseconds since 1970 as the wire has them.
+/// Converts Unix milliseconds to a protobuf timestamp.
 #[must_use]
 pub fn timestamp(unix_ms: i64) -> prost_types::Timestamp {
     let nanos = i32::try_from(unix_ms.rem_euclid(1_000) * 1_000_000).unwrap_or(0);
     prost_types::Timestamp { seconds: unix_ms.div_euclid(1_000), nanos }
 }
 
-/// The reverse of [`timestamp`].
+/// Converts a protobuf timestamp to Unix milliseconds.
 #[must_use]
 pub fn unix_ms(timestamp: &prost_types::Timestamp) -> i64 {
     timestamp.seconds.saturating_mul(1_000).saturating_add(i64::from(timestamp.nanos) / 1_000_000)

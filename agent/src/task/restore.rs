@@ -1,7 +1,7 @@
-//! A task as an agent finds it when it comes back: from its last report and from the containers that are there.
+//! Restores a task after an agent restart, from its last report and from the containers that exist.
 //!
-//! The containers are right about themselves; the report is right about what happened before, and about a task that
-//! ended.
+//! The container runtime is authoritative for the current state of containers. The report is authoritative for earlier
+//! history, and for a task that has finished.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::runtime;
 // === impl Task ===
 
 impl Task {
-    /// A task that an earlier run of this agent knew.
+    /// Restores a task that an earlier run of this agent knew, from its last report and the containers that were
+    /// `found`.
     #[must_use]
     pub fn restore(
         desired: Arc<DesiredTask>,
@@ -39,7 +40,7 @@ impl Task {
                 let of_name = |found: &&runtime::Container| {
                     found.labels.get(runtime::label::CONTAINER_NAME) == Some(name)
                 };
-                // The newest, should there be two.
+                // If several containers have this name, use the newest.
                 let found = found
                     .iter()
                     .filter(of_name)
@@ -50,18 +51,19 @@ impl Task {
             task.is_admitted = task.containers.iter().any(|container| container.runtime_id.is_some());
             task.note_running(now_ms);
         }
-        // Told again: whether the last report arrived is not known.
+        // Report again, because the last report may not have reached a controller.
         task.is_dirty = report.is_some() || task.is_admitted;
         task
     }
 
-    /// Makes a new report due, with a version above this one.
+    /// Forces a new report with a version greater than `version`.
     pub fn supersede(&mut self, version: u64) {
         self.version = self.version.max(version);
         self.is_dirty = true;
     }
 
-    /// Ends it without a launch: it ran here before, and the controllers still have its report of this version.
+    /// Stops the task without launching it, because it already ran here. The controllers still have its report with
+    /// this `version`.
     pub fn end_as_forgotten(&mut self, version: u64, now_ms: i64) {
         self.supersede(version);
         let reason = "The task had already stopped when the cluster was restored from an older state";
@@ -122,7 +124,7 @@ impl Container {
                     self.seen.started_at_ms.get_or_insert(now_ms);
                     self.exited(&Exit::vanished(now_ms));
                 }
-                // Created, but never started, and gone: it is made anew.
+                // The container was removed before it started, so it will be created again.
                 Stage::Waiting | Stage::Pulled | Stage::Created => self.runtime_id = None,
                 Stage::Stopped => {}
             }

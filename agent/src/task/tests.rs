@@ -1,4 +1,4 @@
-//! The life of one task under its actor, from the first pull to the last report.
+//! Tests of a task's lifecycle and container launches, from the first pull to the last report.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,15 @@
-//! How full the host is, whoever uses it.
+//! Samples the whole host's CPU, memory and disk utilisation, including processes that are not tasks.
 
 use berth_proto::agent::v1::HostSample;
 
 use crate::disk::DiskUse;
 use crate::runtime::Runtime;
 
-/// The disk fills slowly, and the runtime is asked where it is: every so many looks.
+/// The number of host samples per disk usage query. The disk fills slowly, and each query needs a call to the container
+/// runtime.
 const LOOKS_A_DISK: u32 = 12;
 
-/// Who looks, and what was seen last.
+/// The sampler of host utilisation, with its previous readings.
 #[derive(Default)]
 pub(super) struct Watch {
     cpu: Option<Cpu>,
@@ -16,7 +17,7 @@ pub(super) struct Watch {
     looks: u32,
 }
 
-/// Time since the host started, in the kernel's ticks: of all cores, and of those that had something to do.
+/// The CPU time since boot in kernel ticks, summed over all cores: in total, and while busy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cpu {
     all: u64,
@@ -26,7 +27,8 @@ struct Cpu {
 // === impl Watch ===
 
 impl Watch {
-    /// One look; none at the first, and where the runtime is on another host.
+    /// Takes a sample of the host's utilisation. Returns `None` on the first call, and if the container runtime is on
+    /// another host.
     pub(super) async fn look(&mut self, runtime: &dyn Runtime) -> Option<HostSample> {
         if self.looks.is_multiple_of(LOOKS_A_DISK) {
             self.disk = runtime.disk_use().await;
@@ -50,7 +52,7 @@ fn percent(part: u64, all: u64) -> f64 {
     if all == 0 { 0.0 } else { 100.0 * part as f64 / all as f64 }
 }
 
-/// Source: proc(5), `/proc/stat`. Guests count as users already.
+/// Parses the CPU times in `/proc/stat`. Guest time is already included in user time. Source: proc(5).
 fn cpu(stat: &str) -> Option<Cpu> {
     let ticks = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
     let ticks: Vec<u64> = ticks.split_whitespace().take(8).map_while(|text| text.parse().ok()).collect();
@@ -59,7 +61,7 @@ fn cpu(stat: &str) -> Option<Cpu> {
     Some(Cpu { all: busy + idle + waiting, busy })
 }
 
-/// How much the kernel could not give to somebody who starts now. Source: proc(5), `/proc/meminfo`.
+/// Returns the percentage of memory that is not available to new processes. Source: proc(5), `/proc/meminfo`.
 fn memory(meminfo: &str) -> Option<f64> {
     let kib = |name: &str| -> Option<u64> {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;

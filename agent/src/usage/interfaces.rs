@@ -1,10 +1,10 @@
-//! What a task's interfaces have carried, where Docker does not tell: its containers share the network of another one, and Docker
-//! counts only what it has connected itself.
+//! Reads a task's network counters when Docker does not report them. This happens when its containers share another
+//! container's network, because Docker counts only the interfaces that it connected itself.
 
 use serde_json::{Map, Value, json};
 
-/// Adds the interfaces of the process that holds a task's network to what Docker told of one of its containers. False when
-/// Docker has told them, or nothing can be read.
+/// Adds to a container's Docker stats the interface counters of process `holder`, which holds the task's network
+/// namespace. Returns false if the stats already have counters, or if none can be read.
 pub(crate) fn add(stats: &mut Value, holder: Option<u32>) -> bool {
     let has_own = stats["networks"].as_object().is_some_and(|networks| !networks.is_empty());
     let Some(pid) = holder.filter(|_| !has_own) else { return false };
@@ -17,7 +17,7 @@ pub(crate) fn add(stats: &mut Value, holder: Option<u32>) -> bool {
     is_read
 }
 
-/// The kernel's table of interfaces, as Docker has it. Source: proc(5).
+/// Parses `/proc/PID/net/dev` into the format of Docker's stats. Source: proc(5).
 fn parse(table: &str) -> Map<String, Value> {
     let interface = |line: &str| {
         let (name, counters) = line.split_once(':')?;

@@ -1,35 +1,35 @@
-//! What Docker tells of a container at one moment: sums since its start.
+//! Parses Docker's stats of a container into a reading of its cumulative usage counters.
 
 use serde_json::Value;
 
-/// One look at a container.
+/// One reading of a container's usage counters, which are cumulative since its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Look {
-    /// Which run of which container.
+    /// The container runtime's id for the container that was read.
     pub(super) runtime_id: String,
-    /// When.
+    /// The time of the reading, in Unix milliseconds.
     pub(super) at_ms: i64,
-    /// Time on a core.
+    /// The CPU time used, in nanoseconds.
     pub(super) cpu_ns: u64,
-    /// Now, without what the kernel could take back at once.
+    /// The current memory usage, excluding cache that the kernel can reclaim immediately.
     pub(super) memory_bytes: u64,
-    /// By all its interfaces.
+    /// The bytes received on all interfaces.
     pub(super) network_received: u64,
-    /// By all its interfaces.
+    /// The bytes sent on all interfaces.
     pub(super) network_sent: u64,
-    /// From all devices.
+    /// The bytes read from all block devices.
     pub(super) block_read: u64,
-    /// To all devices.
+    /// The bytes written to all block devices.
     pub(super) block_written: u64,
 }
 
 // === impl Look ===
 
 impl Look {
-    /// Reads Docker's answer; what is not in it is 0.
+    /// Parses Docker's stats response. Missing values are 0.
     pub(super) fn new(runtime_id: String, stats: &Value, at_ms: i64) -> Self {
         let memory = &stats["memory_stats"];
-        // As `docker stats` counts: with cgroups of version 1 the kernel's name of it is another.
+        // Subtract the inactive file cache, as `docker stats` does. cgroup v1 calls it `total_inactive_file`.
         let cache = &memory["stats"];
         let cache = cache["inactive_file"].as_u64().or_else(|| cache["total_inactive_file"].as_u64());
         let used = memory["usage"].as_u64().unwrap_or(0);
@@ -45,7 +45,7 @@ impl Look {
         }
     }
 
-    /// The same with an equal part of what else was used.
+    /// Divides the CPU, memory and block I/O counters equally among `sharers` containers.
     pub(super) fn with_part(self, sharers: usize) -> Self {
         let part = |all: u64| all / u64::try_from(sharers).unwrap_or(1).max(1);
         Self {
@@ -57,14 +57,14 @@ impl Look {
         }
     }
 
-    /// The same with an equal part of what its network carried.
+    /// Divides the network counters equally among `sharers` containers.
     pub(super) fn with_part_of_network(self, sharers: usize) -> Self {
         let part = |bytes: u64| bytes / u64::try_from(sharers).unwrap_or(1).max(1);
         Self { network_received: part(self.network_received), network_sent: part(self.network_sent), ..self }
     }
 }
 
-/// A counter's sum over all interfaces of a container.
+/// Returns the sum of a counter over all network interfaces of a container.
 pub(crate) fn of_networks(stats: &Value, name: &str) -> u64 {
     let networks = stats["networks"].as_object().into_iter().flat_map(serde_json::Map::values);
     networks.filter_map(|network| network[name].as_u64()).sum()

@@ -1,7 +1,7 @@
 //! The durable record of this host's copies of persistent volumes.
 //!
-//! The controllers' state can be restored from an old backup, and this record cannot. So it decides whether a task may
-//! start on a copy, and whether a copy may be overwritten.
+//! The controllers' state can be restored from an old backup, but this record is never rolled back. So it decides
+//! whether a task may start on a copy, and whether a copy may be overwritten.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,24 +14,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::secret_file;
 
-/// The record. The default has no file and allows everything: simulated hosts have no data.
+/// The record of this host's volume copies. The default has no file and allows everything, because simulated hosts have
+/// no data.
 #[derive(Clone, Debug, Default)]
 pub struct Registry(Option<Arc<Mutex<PathBuf>>>);
 
-/// What a copy is good for.
+/// The lifecycle state of a volume's copy on this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     /// The Docker volume was created for an import that has not been committed.
     Staged,
-    /// Its files are being replaced.
+    /// The copy's files are being replaced.
     Incomplete,
-    /// It was imported, and no task has used it yet.
+    /// The copy was imported, and no task has used it yet.
     Imported,
-    /// Tasks have used it.
+    /// Tasks have used the copy.
     Used,
     /// The volume was moved away or deleted.
     Retired,
-    /// It was retired and removed. Whatever is in its place now is somebody else's.
+    /// The copy was retired and removed. Any data now at its location does not belong to the volume.
     Removed,
 }
 
@@ -47,26 +48,27 @@ struct Entry {
 // === impl Registry ===
 
 impl Registry {
-    /// The record of an instance, in its agent's data directory.
+    /// Returns the record of an instance, which is stored in its agent's data directory.
     #[must_use]
     pub fn new(folder: &Path, instance_id: &str) -> Self {
         Self(Some(Arc::new(Mutex::new(folder.join(format!("volumes-{instance_id}.json"))))))
     }
 
-    /// The complete copies that are not known to be outdated.
+    /// Returns this host's volume copies that are complete and not known to be outdated.
     pub async fn copies(&self) -> io::Result<Vec<PersistentVolume>> {
         let entries = self.update(|entries| Ok(entries.clone())).await?;
         let valid = entries.into_iter().filter(|entry| matches!(entry.state, State::Imported | State::Used));
         Ok(valid.map(message).collect())
     }
 
-    /// The copies in the state [`State::Staged`].
+    /// Returns the volume copies in the state [`State::Staged`].
     pub async fn staged(&self) -> io::Result<Vec<PersistentVolume>> {
         let entries = self.update(|entries| Ok(entries.clone())).await?;
         Ok(entries.into_iter().filter(|entry| entry.state == State::Staged).map(message).collect())
     }
 
-    /// Records that the staged copy in this source is gone. A copy that a task has started on meanwhile keeps its state.
+    /// Records that the staged copy in this source was removed. A copy on which a task has started in the meantime
+    /// keeps its state.
     pub async fn unstage(&self, source: &Source) -> io::Result<()> {
         let source = source.clone();
         self.update(move |entries| {
@@ -87,7 +89,7 @@ impl Registry {
         .await
     }
 
-    /// Fails if the copy here is not the volume's valid content.
+    /// Fails if this host's copy is not the volume's valid content.
     pub async fn check(&self, volume: &PersistentVolume) -> io::Result<()> {
         let volume = volume.clone();
         self.update(move |entries| check(entries, &volume, State::Used)).await

@@ -18,11 +18,11 @@ use super::tree::{self, STAGING};
 
 /// The agent's first argument when it runs as this tool.
 pub const COMMAND: &str = "volume";
-/// What `abandon` prints if the volume has no files left.
+/// The text that the `abandon` action prints if the volume has no files left.
 pub(crate) const EMPTY: &str = "empty";
-/// The only member of the archive of a volume that is a single file.
+/// The name of the only archive entry when the volume is a single file.
 const SINGLE_FILE: &str = ".berth-file";
-/// How often an empty line on standard error shows that the tool is alive.
+/// How often the tool writes an empty line to standard error to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Runs an action, and prints its error to standard error.
@@ -81,7 +81,7 @@ fn export(root: &Path, tree: Option<volume_archive::Digest>, mut output: impl Wr
     let mut tar = tar.stdout(Stdio::piped()).spawn().map_err(no_tar)?;
     let archive = volume_archive::copy(tar.stdout.take().expect("it is piped"), &mut output);
     let status = tar.wait()?;
-    // Status 1: files changed while they were read, as they do in a live backup.
+    // `tar` exits with 1 if files changed while it read them, which is expected in a live backup.
     if !status.success() && (tree.is_some() || status.code() != Some(1)) {
         return Err(io::Error::other(format!("tar failed with {status}")));
     }
@@ -120,7 +120,7 @@ fn commit(root: &Path) -> io::Result<()> {
     } else if metadata.is_file() {
         fs::copy(&staged, root)?;
     } else {
-        // The root is a mount point, so its entries move instead.
+        // The root is a mount point and cannot be replaced, so replace its entries instead.
         content(root)?.iter().try_for_each(|old| remove(old))?;
         for new in tree::entries(&staged)? {
             fs::rename(&new, root.join(new.file_name().unwrap_or_default()))?;
@@ -140,7 +140,7 @@ fn staging(root: &Path) -> PathBuf {
     }
 }
 
-/// What takes the place of the root.
+/// Returns the staged file or directory that will replace the volume's root.
 fn staged(staging: &Path) -> io::Result<PathBuf> {
     let file = staging.join(SINGLE_FILE);
     let is_single = tree::entries(staging)? == [file.clone()] && fs::symlink_metadata(&file)?.is_file();

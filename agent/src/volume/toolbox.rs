@@ -1,7 +1,7 @@
-//! A container in which the volume tool runs.
+//! The toolbox: a container in which the volume tool runs.
 //!
 //! The agent's systemd unit cannot write to volumes, and an archive must not reach other files of the host. So the tool
-//! runs in a container without a network that has the volume, and the host's programs read-only.
+//! runs in a container without a network, which mounts the volume and, read-only, the host's binaries.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,25 +17,25 @@ use crate::runtime::{Error, Launch, Mount, Runtime, Volume, label};
 
 const AGENT: &str = "/berth-agent";
 const MOUNT_POINT: &str = "/volume";
-/// Where `tar` and the shared libraries are.
+/// The host directories that contain `tar` and the shared libraries.
 const SYSTEM: [&str; 4] = ["/usr", "/bin", "/lib", "/lib64"];
 
-/// A running toolbox.
+/// A running container in which the volume tool can be executed.
 pub(crate) struct Toolbox {
     pub(crate) runtime_id: String,
-    /// The volume's path inside.
+    /// The volume's path inside the container.
     root: String,
 }
 
-/// What to do about a source that does not exist.
+/// What to do if a volume's source does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfMissing {
     Create,
-    /// For actions that only read: the volume is mounted read-only.
+    /// Return an error. This is for read-only actions, so the volume is also mounted read-only.
     Fail,
 }
 
-/// Removes the toolboxes that an earlier agent process left.
+/// Removes the toolbox containers that an earlier agent process left behind.
 pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     for container in runtime.list().await.unwrap_or_default() {
         if container.labels.contains_key(label::TOOLBOX) {
@@ -44,7 +44,7 @@ pub(crate) async fn remove_leftovers(runtime: &dyn Runtime) {
     }
 }
 
-/// Removes the toolboxes of a source on which no request is working.
+/// Removes all toolbox containers of a volume source. No request may be working on that source.
 pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<(), Error> {
     for container in runtime.list().await? {
         if container.labels.get(label::TOOLBOX).is_some_and(|label| label == source.as_str()) {
@@ -57,7 +57,7 @@ pub(crate) async fn remove_of(runtime: &dyn Runtime, source: &Source) -> Result<
 // === impl Toolbox ===
 
 impl Toolbox {
-    /// Starts one. [`Error::NotFound`] means that the source does not exist.
+    /// Starts a toolbox container. [`Error::NotFound`] means that the volume's source does not exist.
     pub(crate) async fn start(
         runtime: &dyn Runtime,
         pauses: &Pauses,
@@ -75,7 +75,8 @@ impl Toolbox {
             let files = [&launch.files[..], &[mount(path)]].concat();
             match runtime.create(&Launch { files, ..launch.clone() }).await {
                 Err(error) if error.to_string().contains(&format!("does not exist: {path}")) => {
-                    // Only the archive says whether it is a file or a directory, so the tool creates it in its parent.
+                    // Only the archive shows whether the volume is a file or a directory, so the tool creates it in its
+                    // parent directory.
                     let split =
                         path.trim_end_matches('/').rsplit_once('/').filter(|_| missing == IfMissing::Create);
                     let (parent, name) = split.ok_or_else(|| Error::NotFound(error.to_string()))?;
@@ -103,7 +104,7 @@ impl Toolbox {
         Ok(Self { runtime_id, root })
     }
 
-    /// The command line of an action of the tool.
+    /// Returns the command line that runs an action of the volume tool.
     pub(crate) fn command(&self, action: &str) -> Vec<String> {
         [AGENT, tool::COMMAND, action, &self.root].map(str::to_owned).into()
     }
@@ -128,7 +129,7 @@ async fn launch(pauses: &Pauses, source: &Source) -> Result<Launch, Error> {
         labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         definition: ecs::ContainerDefinition {
             image: Some(pauses.image().await.map_err(Error::Refused)?.to_owned()),
-            // SELinux would deny access to the host's programs.
+            // SELinux would deny access to the host's binaries.
             docker_security_options: vec!["label=disable".to_owned()],
             ..ecs::ContainerDefinition::default()
         },

@@ -45,9 +45,9 @@ pub(super) fn digest(root: &Path) -> io::Result<Digest> {
     Ok(volume_archive::finish(digest))
 }
 
-/// About how large an archive of it is.
+/// Estimates the size of a tar archive of `root`, in bytes.
 pub(super) fn size(root: &Path) -> io::Result<u64> {
-    /// A header with extended attributes, and padding.
+    /// The estimated size of an entry's tar header with extended attributes, plus padding.
     const OVERHEAD_BYTES: u64 = 1_792;
     let mut bytes = 0;
     walk(root, |_, metadata| {
@@ -58,7 +58,7 @@ pub(super) fn size(root: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-/// The entries of a directory, by name.
+/// Returns the entries of a directory, sorted by name.
 pub(super) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();
@@ -86,7 +86,7 @@ fn add_path(digest: &mut Context, path: &Path) {
     digest.update(&[0]);
 }
 
-/// Adds the blocks that are not all zeros, with their offsets. Holes are not read.
+/// Adds a file's non-zero blocks and their offsets to the digest. Holes in sparse files are not read.
 fn add_content(digest: &mut Context, file: &File, length: u64) -> io::Result<()> {
     digest.update(&length.to_le_bytes());
     let (mut offset, mut block) = (0, Vec::new());

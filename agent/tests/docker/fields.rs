@@ -1,10 +1,10 @@
-//! What a container definition says, as the container finds it: a test for each group of members.
+//! Tests that the fields of a container definition take effect inside the container, with one test per group of fields.
 
 use berth_proto::ecs::v1 as ecs;
 
 use crate::host::{Host, shell, task};
 
-/// Runs a container to its end; what it printed, and what Docker says of it by a template.
+/// Runs a container until it exits. Returns its output, and the output of `docker inspect` with `template`.
 async fn printed(host: &mut Host, container: ecs::ContainerDefinition, template: &str) -> (String, String) {
     let id = host.want(task(vec![container])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
@@ -41,7 +41,7 @@ async fn limits_hold_inside() {
     let (seen, told) = printed(&mut host, app, template).await;
     let mut lines = seen.lines();
     assert_eq!(lines.by_ref().take(3).collect::<Vec<_>>(), ["1234", "2345", "0"], "{seen}");
-    // Where the kernel has one hierarchy of control groups, the container sees its own limit.
+    // With cgroup v2, the container can read its own memory limit.
     let limit = lines.next();
     assert!(limit.is_none_or(|limit| limit == (48_u64 << 20).to_string()), "{seen}");
     assert!(told.starts_with(&format!("{} {} 512 ", 24 << 20, 64 << 20)), "{told}");
@@ -50,7 +50,7 @@ async fn limits_hold_inside() {
 #[tokio::test]
 async fn a_task_may_have_more_cores_than_the_host_when_its_instance_offers_them() {
     let Some(mut host) = Host::start("a_task_may_have_more_cores_than_the_host").await else { return };
-    // Where the kernel keeps it depends on its version.
+    // The file that holds the CPU quota depends on the cgroup version.
     let script = "cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us";
     let mut wanted = task(vec![shell("app", script)]);
     wanted.task_definition.as_mut().expect("it has one").cpu = some("65536");
@@ -134,7 +134,8 @@ async fn kernel_settings_and_protection_hold_inside() {
 
     let mut mighty = shell("mighty", "true");
     mighty.privileged = Some(true);
-    // Where the engine itself may not do everything, such a container does not start: what counts is what it was told.
+    // A privileged container may not start if Docker itself is restricted, so check only the configuration that Docker
+    // received.
     let id = host.want(task(vec![mighty])).await;
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(host.inspect(&stopped.containers[0].runtime_id, "{{.HostConfig.Privileged}}"), "true");
@@ -191,7 +192,7 @@ async fn log_drivers_are_the_engines_with_their_options() {
     let stopped = host.until_status(&id, "STOPPED").await;
     assert_eq!(host.inspect(&stopped.containers[0].runtime_id, template), "syslog berth-test");
     let mut packet = [0; 2_048];
-    // A signal ends a wait that has a timeout, and means nothing here.
+    // Retry on `EINTR`, because a signal interrupts a read that has a timeout.
     let length = loop {
         match listener.recv(&mut packet) {
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}

@@ -1,4 +1,5 @@
-//! An instance on a real Docker, on which engines come and go. Its containers are removed at the end.
+//! A test container instance on a real Docker daemon, whose engine can be restarted. Its containers are removed when
+//! the test ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ pub(crate) struct Host {
     tasks: BTreeMap<String, wire::ManifestTask>,
 }
 
-/// A container of the test image that runs this in a shell.
+/// Returns a container definition that runs `script` in a shell of the test image.
 pub(crate) fn shell(name: &str, script: &str) -> ecs::ContainerDefinition {
     ecs::ContainerDefinition {
         name: Some(name.to_owned()),
@@ -49,14 +50,15 @@ pub(crate) fn shell(name: &str, script: &str) -> ecs::ContainerDefinition {
     }
 }
 
-/// A container that ends with this code when it is asked to. It says so before it can be asked: [`Host::until_polite`].
+/// Returns a container definition that exits with `code` on SIGTERM. It prints a line once its signal handler is
+/// installed, which [`Host::until_polite`] waits for.
 pub(crate) fn polite(name: &str, code: u8) -> ecs::ContainerDefinition {
-    // The shell starts nothing while it waits, so nothing can fail but what is tested.
+    // The shell spawns nothing while it waits, so only the tested behaviour can fail.
     let script = format!("trap 'exit {code}' TERM; sleep 600 & echo polite; wait");
     ecs::ContainerDefinition { stop_timeout: Some(30), ..shell(name, &script) }
 }
 
-/// A task of these containers, with an id that no other test has.
+/// Returns a task with these containers and a unique id.
 pub(crate) fn task(containers: Vec<ecs::ContainerDefinition>) -> wire::ManifestTask {
     let definition = ecs::TaskDefinition {
         family: Some("berth-test".to_owned()),
@@ -76,7 +78,7 @@ pub(crate) fn task(containers: Vec<ecs::ContainerDefinition>) -> wire::ManifestT
 }
 
 impl Host {
-    /// None, said aloud, when there is no Docker.
+    /// Starts a test host. Without Docker, prints that the test is skipped and returns `None`.
     pub(crate) async fn start(test: &str) -> Option<Self> {
         let docker_host = docker(test)?;
         Some(Self::over(docker_host, Shared::default()).await)
@@ -130,7 +132,7 @@ impl Host {
         Self { docker_host, runtime, ledger, store, engine, outbox, shutdown, seen: BTreeMap::new(), tasks }
     }
 
-    /// Ends the engine and starts another over what it left; in between this is done.
+    /// Stops the agent's engine, calls `between`, and starts a new engine on the same ledger and containers.
     pub(crate) async fn restart(self, between: impl FnOnce()) -> Self {
         self.shutdown.drain(PATIENCE).await.expect("ends");
         between();
@@ -191,7 +193,7 @@ impl Host {
         assert_eq!(first.expect("it runs").expect("it has a log").bytes.as_ref(), b"polite\n");
     }
 
-    /// What Docker says of a container, by a template.
+    /// Returns the output of `docker inspect` for a container, formatted with `template`.
     pub(crate) fn inspect(&self, runtime_id: &str, template: &str) -> String {
         run(&self.docker_host, &["inspect", "-f", template, runtime_id]).expect("it is there")
     }
@@ -203,7 +205,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        // A host that is restarted keeps its containers.
+        // Leave the containers in place if the host is being restarted.
         if self.shutdown.token().is_cancelled() {
             return;
         }

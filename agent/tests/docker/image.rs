@@ -1,4 +1,4 @@
-//! An image of nothing but a static busybox.
+//! Builds the test image, which contains only a static busybox.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-/// What every container here runs.
+/// The image that all test containers run.
 pub(crate) const IMAGE: &str = "berth-test/busybox:1";
 
 static READY: OnceLock<Option<String>> = OnceLock::new();
 
-/// The address of a Docker that has [`IMAGE`]; none, said aloud and counted, when there is no Docker.
+/// Returns the address of a Docker daemon that has [`IMAGE`]. Without Docker, prints and records that the test is
+/// skipped, and returns `None`.
 ///
 /// # Panics
-/// When there is none under CI, where nothing may be skipped.
+/// If Docker is unavailable in CI, where no test may be skipped.
 pub(crate) fn docker(test: &str) -> Option<String> {
     let ready = READY.get_or_init(|| {
         let host = std::env::var("BERTH_TEST_DOCKER_HOST")
@@ -26,7 +27,7 @@ pub(crate) fn docker(test: &str) -> Option<String> {
         let line = format!("skipped: {test} needs a container engine, and busybox (`make setup`)");
         assert!(std::env::var("CI").as_deref() != Ok("true"), "under CI nothing may be {line}");
         let _ = writeln!(std::io::stderr(), "{line}");
-        // The run's list of skipped tests, for the closing line of `make test`.
+        // Append to the run's list of skipped tests, which `make test` summarises at the end.
         if let Some(list) = std::env::var_os("BERTH_SKIP_LIST") {
             let file = OpenOptions::new().create(true).append(true).open(list);
             let _ = file.and_then(|mut file| writeln!(file, "{line}"));
@@ -35,13 +36,13 @@ pub(crate) fn docker(test: &str) -> Option<String> {
     ready.clone()
 }
 
-/// Runs the Docker client; its output when it succeeds.
+/// Runs the Docker CLI, and returns its output if it succeeds.
 pub(crate) fn run(host: &str, args: &[&str]) -> Option<String> {
     let output = Command::new("docker").args(["-H", host]).args(args).stderr(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// A static one: the image has no libraries.
+/// Returns the path of a statically linked busybox, because the test image has no libraries.
 fn busybox() -> Option<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/fetch.sh");
     let output = Command::new(script).args(["busybox-static", "busybox"]).output().ok()?;

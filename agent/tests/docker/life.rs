@@ -1,4 +1,4 @@
-//! From creation to removal.
+//! Tests of the container lifecycle, from creation to removal.
 
 use berth_agent::runtime::{LogOptions, Runtime as _, label};
 use berth_proto::ecs::v1 as ecs;

@@ -1,4 +1,4 @@
-//! Ports and modes.
+//! Tests of published ports and network modes.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ async fn a_range_of_ports_leads_to_that_of_the_container_and_is_nobody_elses() {
         ports.extend(first..=last);
     }
     assert_eq!(ports.len(), 8, "no port is in both");
-    // What the engine knows of them it can read again from the container.
+    // After a restart, the agent recovers the port ranges from the container.
     let mut host = host.restart(|| ()).await;
     let running = host.until_status(&ids[0], "RUNNING").await;
     assert!(running.containers[0].network_bindings[0].host_port_range.is_some());

@@ -1,4 +1,4 @@
-//! `dockerOptions` with a real engine.
+//! Tests of `dockerOptions` with a real Docker daemon.
 
 use berth_proto::ecs::v1 as ecs;
 

@@ -1,4 +1,4 @@
-//! What belongs to somebody else.
+//! Tests that the agent ignores containers that it does not own, and describes its host.
 
 use berth_agent::runtime::{Runtime as _, label};
 

@@ -1,4 +1,4 @@
-//! What goes wrong, and health.
+//! Tests of container failures and health checks.
 
 use std::convert::identity;
 
@@ -22,7 +22,7 @@ async fn a_kill_for_memory_is_told_as_such() {
     assert_eq!(stopped.containers[0].exit_code, Some(137));
     assert_eq!(stopped.containers[0].reason, "OutOfMemoryError: Container killed due to memory usage");
 
-    // Docker sometimes leaves OOMKilled false, so its events have to say the same.
+    // Docker sometimes leaves `OOMKilled` false, so its events must report the OOM kill too.
     let runtime_id = &stopped.containers[0].runtime_id;
     let has_event = (0..20).map(|_| host.runtime.reports_out_of_memory(runtime_id, began_ms));
     assert!(stream::iter(has_event).any(identity).await);
@@ -52,7 +52,7 @@ async fn a_command_that_does_not_exist_cannot_be_started() {
 async fn an_image_that_is_nowhere_cannot_be_pulled() {
     let Some(mut host) = Host::start("an_image_that_is_nowhere_cannot_be_pulled").await else { return };
     let mut broken = shell("broken", "");
-    // Nobody listens there, so it fails at once.
+    // Nothing listens on this port, so the pull fails immediately.
     broken.image = Some("127.0.0.1:9/nowhere/nothing:1".to_owned());
     let id = host.want(task(vec![broken])).await;
     let stopped = host.until_status(&id, "STOPPED").await;

@@ -1,5 +1,5 @@
-//! The runtime that puts containers into sandboxes, with a script in the place of `runsc`: a container ends as that says, and what it
-//! writes comes out.
+//! Tests the sandbox runtime with a script in place of `runsc`. A container must exit with the code that the script
+//! reports, and its output must reach its streams.
 
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, WaitOptions, set_child_subreaper, waitpid};
 
-/// Notes what it is asked, and says of the container that it ended with 7.
+/// A fake `runsc` that records its arguments and reports that the container exited with 7.
 const RUNSC: &str = r#"#!/bin/sh
 cd "$(dirname "$0")"
 echo "$*" >>asked
@@ -18,7 +18,7 @@ case "$*" in
 esac
 "#;
 
-/// What stands between Docker and runc would call it so.
+/// Returns a command that invokes the sandbox runtime as the containerd shim would.
 fn runtime(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_berth-agent"));
     command.args(["sandbox-runtime", "--runsc"]).arg(folder.join("runsc"));
@@ -35,7 +35,7 @@ fn create(folder: &Path, environment: &str) -> Command {
     runtime(folder, &["create", "--pid-file", &folder.join("pid").display().to_string(), "c1"])
 }
 
-/// The exit code of the process that Docker is told to be the container.
+/// Waits for the process in the PID file, which Docker treats as the container, and returns its exit code.
 fn end(folder: &Path) -> Option<i32> {
     let pid = std::fs::read_to_string(folder.join("pid")).expect("a process").parse().expect("a number");
     let ended = waitpid(Pid::from_raw(pid), WaitOptions::empty()).expect("it is ours").expect("it ended");
@@ -44,7 +44,7 @@ fn end(folder: &Path) -> Option<i32> {
 
 #[test]
 fn a_container_in_the_sandbox_of_another_lives_as_long_as_its_process() {
-    // As containerd's is, whose process it becomes.
+    // Become a subreaper, like the containerd shim, so that the orphaned supervisor becomes a child of this process.
     set_child_subreaper(Some(rustix::process::getpid())).expect("adopts");
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
@@ -59,7 +59,7 @@ fn a_container_in_the_sandbox_of_another_lives_as_long_as_its_process() {
     let asked = std::fs::read_to_string(folder.join("asked")).expect("asked");
     assert!(!asked.contains("--pid-file"), "that of the sandbox is not the container's: {asked}");
 
-    // One that is never started ends when it is deleted.
+    // The supervisor of a container that was never started exits when the container is deleted.
     assert!(create(folder, "BERTH_SANDBOX=c0").stdout(Stdio::null()).status().expect("ended").success());
     assert!(runtime(folder, &["delete", "c1"]).status().expect("ended").success());
     assert_eq!(end(folder), Some(137));

@@ -1,4 +1,4 @@
-//! Volumes, as the engine has them and as containers see them.
+//! Tests of volumes, as Docker stores them and as containers see them.
 
 use berth_agent::runtime::{Runtime as _, label};
 use berth_proto::ecs::v1 as ecs;
@@ -102,7 +102,7 @@ async fn a_file_system_is_mounted_over_nfs() {
     let reason = &refused.containers[0].reason;
     assert!(reason.starts_with("ResourceInitializationError: volume files: file system "), "{reason}");
 
-    // No server answers at that address: the engine is told to mount it, and the task fails with what it says.
+    // No NFS server listens at that address, so Docker's mount fails and the task reports Docker's error.
     let known = host.want(mounted("true", volume("fs-1"))).await;
     let refused = host.until_status(&known, "STOPPED").await;
     let reason = &refused.containers[0].reason;

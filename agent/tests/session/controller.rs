@@ -1,4 +1,4 @@
-//! A controller that is scripted by the test, and a network within the process.
+//! A controller that the test scripts, and an in-process network.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Listeners by address.
+/// An in-process network that maps addresses to listeners.
 #[derive(Clone, Default)]
 pub(crate) struct Network {
     listeners: Arc<Mutex<HashMap<String, mpsc::Sender<BoxedIo>>>>,
@@ -24,7 +24,7 @@ pub(crate) struct Network {
 
 struct Listener(mpsc::Receiver<BoxedIo>);
 
-/// A controller; each session waits until the test takes it.
+/// A scripted controller. Each incoming session waits until the test accepts or rejects it.
 pub(crate) struct Controller {
     sessions: tokio::sync::Mutex<mpsc::Receiver<Waiting>>,
     chunks: tokio::sync::Mutex<mpsc::Receiver<wire::LogChunk>>,
@@ -64,7 +64,7 @@ impl Network {
         }))
     }
 
-    /// Nobody reaches this address any more.
+    /// Makes new connections to this address fail.
     pub(crate) fn cut(&self, address: &str) {
         self.listeners.lock().remove(address);
     }
@@ -99,7 +99,7 @@ impl Controller {
         Self { sessions: waiting.into(), chunks: pushed.into(), conduits: opened.into() }
     }
 
-    /// Takes the next session and says welcome.
+    /// Accepts the next session and sends it a welcome.
     pub(crate) async fn welcome(&self) -> (Peer, wire::Hello) {
         let mut waiting = self.sessions.lock().await.recv().await.expect("the service is there");
         let Some(wire::agent_message::Message::Hello(hello)) =
@@ -120,18 +120,18 @@ impl Controller {
         (peer, hello)
     }
 
-    /// Takes the next session and refuses it.
+    /// Rejects the next session with this status.
     pub(crate) async fn refuse(&self, status: Status) {
         let waiting = self.sessions.lock().await.recv().await.expect("the service is there");
         assert!(waiting.answer.send(Err(status)).is_ok(), "the agent waits");
     }
 
-    /// The next piece of a log.
+    /// Returns the next log chunk that the agent pushed.
     pub(crate) async fn chunk(&self) -> wire::LogChunk {
         self.chunks.lock().await.recv().await.expect("the service is there")
     }
 
-    /// What comes next of any conduit.
+    /// Returns the agent's next message on any exec stream.
     pub(crate) async fn output(&self) -> wire::ConduitOutput {
         self.conduits.lock().await.recv().await.expect("the service is there")
     }
@@ -165,7 +165,7 @@ impl Agents for Service {
 
     type PushConduitStream = Pin<Box<dyn Stream<Item = Result<wire::ConduitInput, Status>> + Send>>;
 
-    /// Takes what comes, and sends nothing.
+    /// Forwards the agent's output to the test, and sends no input.
     async fn push_conduit(
         &self,
         request: Request<Streaming<wire::ConduitOutput>>,

@@ -1,4 +1,4 @@
-//! Connections that are made from within the network of another process.
+//! Opens TCP connections from inside the network namespace of another process.
 
 use std::fs::File;
 use std::io;
@@ -11,12 +11,12 @@ use tokio::sync::oneshot;
 
 use crate::limits;
 
-/// Connects as a process does that has this number. A thread goes there for it and does not come back: a connection stays
-/// in the network that it was made in, and so would the thread.
+/// Connects to `address` from the network namespace of process `pid`. Uses a throwaway thread, because the thread that
+/// enters the namespace stays in it, as does the socket.
 pub(super) async fn connect(pid: u32, address: SocketAddr) -> io::Result<TcpStream> {
     let (tell, told) = oneshot::channel();
     std::thread::Builder::new().name("dial".to_owned()).spawn(move || {
-        // Nobody waits for it any more, or it is told.
+        // Sending only fails if the caller has stopped waiting.
         let _ = tell.send(within(pid, address));
     })?;
     let stream = told.await.map_err(|_| io::Error::other("the connection thread exited"))??;

@@ -1,4 +1,4 @@
-//! What a restarted agent makes of the containers it finds.
+//! Tests how a restarted agent adopts the containers that it finds.
 
 use berth_model::ecs::task::step::Health;
 

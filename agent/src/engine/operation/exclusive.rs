@@ -10,13 +10,14 @@ use crate::volume::registry::State;
 // === impl Operator ===
 
 impl Operator {
-    /// Fails if a volume's copy here is missing or outdated. Otherwise records that it is in use.
+    /// Records that the task's persistent volumes are in use. Fails if this host's copy of one is missing or outdated.
     pub(super) async fn claim_volumes(&self, task: &DesiredTask) -> Result<(), String> {
         for volume in &task.volumes {
             let failed = |why: String| {
                 format!("ResourceInitializationError: cannot use volume {}: {why}", volume.name)
             };
-            // First, because a copy that was moved away is missing too, and must not be released.
+            // Check this first: a volume that moved to another host is also missing here, and the error below would
+            // wrongly advise releasing it.
             self.volumes.check(volume).await.map_err(|error| failed(error.to_string()))?;
             if let Some(Source::Docker(name) | Source::Driver(name)) = Source::from_message(volume)
                 && volume.must_exist
@@ -31,14 +32,16 @@ impl Operator {
         Ok(())
     }
 
-    /// Fails if the container would run without a lease, or beside one that the controllers take for stopped.
+    /// Fails if the task needs a lease that this host does not hold, or if a running container that the controllers
+    /// consider stopped still uses one of its volumes.
     pub(super) async fn check_exclusive(&self, task: &DesiredTask) -> Result<(), String> {
         if task.is_fenced && !self.lease.is_held().await {
             return Err(
                 "ResourceInitializationError: the instance holds no lease from the controllers".to_owned()
             );
         }
-        // A new lease follows the manifest, which says whether the task was replaced in the meantime.
+        // A new lease is granted only after the current manifest, which shows whether the task was replaced in the
+        // meantime.
         if task.is_fenced && self.ledger.manifest().tasks.get(&task.id).is_none_or(|task| task.stopped) {
             return Err("The task was stopped before it started".to_owned());
         }

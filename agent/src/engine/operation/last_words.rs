@@ -1,11 +1,11 @@
-//! What a container wrote last, for the report of its failure.
+//! Reads a container's last log lines, for the report of its failure.
 
 use futures::StreamExt as _;
 
 use crate::limits::{LAST_LOG_LINE_BYTES, LAST_LOG_LINES, LAST_LOG_LINES_TIMEOUT};
 use crate::runtime::{LogOptions, Runtime};
 
-/// The last lines; none when they cannot be read in time, for the failure itself is not to wait for them.
+/// Returns a container's last log lines. Returns no lines on a timeout, so that the failure report is not delayed.
 pub(super) async fn read(runtime: &dyn Runtime, runtime_id: &str) -> Vec<String> {
     let options = LogOptions { follow: false, tail: Some(LAST_LOG_LINES), since_ns: None };
     let most = usize::try_from(LAST_LOG_LINES).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! One container on its way up: its image, its creation, its start.
+//! The operations that launch a container: pulling its image, creating it and starting it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -25,15 +25,15 @@ use crate::task::hooks::firelens::{Router, SOCKET_FOLDER};
 use crate::task::hooks::{resources, secrets};
 use crate::task_files::TaskFiles;
 
-/// Why containers do not start that want secrets as files, or route logs.
+/// The error for a container that needs secret files or routes logs, on a host that cannot provide files.
 const NO_FILES: &str = "\
     ResourceInitializationError: cannot provide files to containers: this instance has no tmpfs, or its \
      container engine is remote";
-/// Why nothing starts while what happens could not be written down.
+/// The error for a container that is not created because the ledger has no disk space to record it.
 const NO_ROOM: &str = "ResourceInitializationError: the disk with the agent's data directory is full";
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// One launch, from whichever of its operations on.
+/// The container that a pull, create or start operation acts on.
 pub(super) struct Subject {
     pub(super) operator: Arc<Operator>,
     pub(super) id: String,
@@ -41,27 +41,29 @@ pub(super) struct Subject {
     pub(super) span: tracing::Span,
 }
 
-/// What a container needs of the controllers before it is made.
+/// The preparations that a container needs before it is created.
 pub(super) struct Needs {
-    /// It refers to what its definition does not hold.
+    /// Whether the container refers to secrets or files that must be fetched from a controller.
     pub(super) secrets: bool,
-    /// It routes the logs of its task.
+    /// The FireLens configuration, if the container is its task's log router.
     pub(super) router: Option<Router>,
-    /// It logs to the controllers, in a stream of this name; empty when it will be that of its id.
+    /// The log stream name, if the container logs to the controllers. Empty if the stream will be named after the
+    /// container's runtime id.
     pub(super) log: Option<String>,
 }
 
-/// What is known of a container's ports before it starts.
+/// The information about a container's ports that is available before it starts.
 pub(super) struct Ports {
-    /// It has some.
+    /// Whether the container has any port mappings.
     pub(super) any: bool,
-    /// Where they lead, when that is known without asking.
+    /// The port bindings, if they are known without inspecting the container.
     pub(super) known: Option<Vec<ecs::NetworkBinding>>,
-    /// Some were chosen for it, and others may be.
+    /// Whether the agent allocated host ports for the container, and may allocate others if they are in use.
     pub(super) may_choose_again: bool,
 }
 
-/// Whether ports of the host are chosen for a range of the container's.
+/// Returns whether the container at index `at` maps a port range in `bridge` mode, for which host ports must be
+/// allocated.
 pub(in crate::engine) fn has_port_ranges(definition: &Definition, at: usize) -> bool {
     definition.network_mode() == ecs::NetworkMode::Bridge
         && definition.containers.get(at).is_some_and(|container| {
@@ -69,7 +71,8 @@ pub(in crate::engine) fn has_port_ranges(definition: &Definition, at: usize) -> 
         })
 }
 
-/// In host mode a container has the ports that it opens.
+/// Returns a container's port bindings if they follow from its definition, as in `host` mode. Returns `None` if host
+/// ports are assigned dynamically.
 pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBinding>> {
     let definition = &task.desired().definition;
     let mappings = &definition.containers.get(at)?.port_mappings;
@@ -88,7 +91,7 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
     let is_fixed = |mapping: &ecs::PortMapping| mapping.host_port.is_some_and(|port| port != 0);
     match definition.network_mode() {
         ecs::NetworkMode::Host => Some(mappings.iter().map(binding).collect()),
-        // Where they lead is known without asking.
+        // All host ports are fixed, so the container need not be inspected.
         ecs::NetworkMode::Bridge if mappings.iter().all(is_fixed) => {
             Some(mappings.iter().map(binding).collect())
         }
@@ -100,7 +103,8 @@ pub(super) fn host_bindings(task: &Task, at: usize) -> Option<Vec<ecs::NetworkBi
 // === impl Subject ===
 
 impl Subject {
-    /// `with_credentials` names the container whose definition refers to some.
+    /// Pulls the image `reference`. `with_credentials` is the container's name if its definition has
+    /// `repositoryCredentials`.
     pub(super) async fn pull(
         self,
         reference: String,
@@ -118,7 +122,8 @@ impl Subject {
         self.pulled(|| images.ensure_by(policy, &reference, credentials.as_ref())).await
     }
 
-    /// Pulls from the built-in registry, where the execution role replaces credentials.
+    /// Pulls from the built-in registry, which authorises the pull by the task's execution role instead of registry
+    /// credentials.
     pub(super) async fn pull_builtin(self, reference: String, policy: ecs::DockerPullPolicy) -> Answer {
         let (images, task) = (self.operator.images.clone(), Workload::TaskId(self.id.clone()));
         self.pulled(|| images.ensure_builtin(policy, &reference, task.clone())).await
@@ -176,7 +181,7 @@ impl Subject {
             Err(reason) => return self.fails(Action::Create, reason),
         };
         self.lead_to_names(&mut launch, &desired.search_domain).await;
-        // Closed never: the operator holds it.
+        // Acquiring cannot fail, because the semaphore is never closed.
         let permit = self.operator.launches.clone().acquire_owned().await.ok();
         let runtime = self.operator.runtime.clone();
         for volume in &volumes {
@@ -196,7 +201,8 @@ impl Subject {
         }
     }
 
-    /// Makes what the containers of the task share, when there is something. Its address, in the mode in which it has one.
+    /// Sets up the namespaces and sandbox that the task's containers share, if they need any. Returns the task's IP
+    /// address in `awsvpc` mode.
     async fn attach(&self, desired: &DesiredTask, launch: &mut Launch) -> Result<Option<Ipv4Addr>, String> {
         let told = |error: String| format!("ResourceInitializationError: {error}");
         if launch.network_mode != ecs::NetworkMode::Awsvpc {
@@ -227,7 +233,8 @@ impl Subject {
         Ok(Some(attached.address))
     }
 
-    /// Has the container ask for names here, unless its definition says whom it asks. One in the network of another asks whom that asks.
+    /// Points the container at this host's DNS resolver, unless its definition sets `dnsServers`. A container that
+    /// joins another container's network inherits that container's resolver.
     async fn lead_to_names(&self, launch: &mut Launch, search_domain: &str) {
         let is_its_own = match launch.network_mode {
             ecs::NetworkMode::Bridge | ecs::NetworkMode::Host => true,
@@ -239,7 +246,7 @@ impl Subject {
         }
     }
 
-    /// Holds the containers of the task to its limits together, when it has some.
+    /// Creates the cgroup that enforces the task-level resource limits, if the task has any.
     async fn limit(&self, desired: &DesiredTask) -> Result<Option<String>, String> {
         let Some(limits) = resources::together(&desired.definition) else { return Ok(None) };
         let runtime = &self.operator.runtime;
@@ -262,7 +269,7 @@ impl Subject {
         if let Some(network) = self.operator.network() {
             network.await_membership(&self.id).await;
         }
-        // Its host may have restarted since it was made.
+        // Create the task's cgroup again, because the host may have rebooted since the container was created.
         if let Err(reason) = self.limit(&desired).await {
             return self.fails(Action::Start, reason);
         }
@@ -275,7 +282,7 @@ impl Subject {
             Ok(Started::Runs) => {}
             Ok(Started::Removed) => return Answer::PortsLost { id: self.id, at: self.at, runtime_id },
             Err(reason) => {
-                // It may run all the same, when it was only the answer that took too long.
+                // After a timeout, the container may have started anyway.
                 if reason.starts_with("DockerTimeoutError") {
                     self.abort_start(&runtime_id).await;
                 }
@@ -295,11 +302,12 @@ impl Subject {
         Answer::Started { id: self.id, at: self.at, bindings }
     }
 
-    /// Returns once the container cannot run. A hung runtime may still carry out the start, unless the container is removed.
+    /// Stops and removes a container whose start timed out, retrying until that succeeds. Otherwise a hung runtime
+    /// could still start it later.
     async fn abort_start(&self, runtime_id: &str) {
         let (runtime, mut backoff) = (&self.operator.runtime, super::retries(&self.operator.entropy));
         loop {
-            // The removal fails if the container still runs.
+            // Ignore a failed stop: if the container still runs, the removal below fails and the loop retries.
             let _ = runtime.stop(runtime_id, Some(Duration::ZERO)).await;
             if runtime.remove(runtime_id).await.is_ok() {
                 return;
@@ -308,7 +316,7 @@ impl Subject {
         }
     }
 
-    /// Which ports the runtime chose.
+    /// Returns the port bindings that the runtime assigned to a started container.
     async fn published(&self, runtime_id: &str) -> Vec<ecs::NetworkBinding> {
         let runtime = &self.operator.runtime;
         match self.operator.patiently(|| runtime.inspect(runtime_id)).await {
@@ -324,7 +332,7 @@ impl Subject {
         }
     }
 
-    /// What a container of this task refers to.
+    /// Fetches the secrets of one of the task's containers from a controller.
     async fn secrets(&self, container: &str) -> Result<wire::GetContainerSecretsResponse, String> {
         let question = wire::GetContainerSecretsRequest {
             container_instance_id: self.operator.instance_id.clone(),
@@ -334,7 +342,7 @@ impl Subject {
         secrets::fetch(&self.operator.controllers, question).await
     }
 
-    /// Gives a container the secrets that it wants as files.
+    /// Writes a container's file secrets on the host, and adds read-only mounts for them to `launch`.
     async fn add_secret_files(
         &self,
         launch: &mut Launch,
@@ -351,7 +359,8 @@ impl Subject {
         Ok(())
     }
 
-    /// Gives the router of the task's logs its configuration, the folder of its socket, and the secrets of its outputs.
+    /// Gives the task's FireLens log router its configuration files, its socket directory, and the secrets of its
+    /// outputs.
     async fn add_router_files(&self, launch: &mut Launch, router: Router) -> Result<(), String> {
         for (position, container) in router.secrets_of {
             let found = self.secrets(&container).await?.log_options;
@@ -378,7 +387,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Makes a file or a folder for the task; where it is on the host.
+    /// Creates a file or directory for the task with `make`, and returns its path on the host.
     async fn make<F>(&self, make: F) -> Result<String, String>
     where
         F: FnOnce(&TaskFiles, &str) -> std::io::Result<PathBuf> + Send + 'static,
@@ -396,7 +405,7 @@ impl Subject {
         Ok(path.display().to_string())
     }
 
-    /// Sees that there is a place for a container's log. Without anybody to send it, it is as if there were one.
+    /// Opens the container's log stream on the controllers. Does nothing if this agent does not ship logs.
     async fn open_log(&self, container: &str, stream: String) -> Result<(), String> {
         let request = wire::OpenContainerLogRequest {
             container_instance_id: self.operator.instance_id.clone(),
@@ -420,7 +429,8 @@ enum Started {
     Removed,
 }
 
-/// Starts a container. One for which other ports may be chosen is removed when somebody has its own.
+/// Starts a container. If its host ports are in use and `may_choose_again` is set, removes it so that it can be
+/// recreated with other ports.
 async fn start(runtime: &dyn Runtime, runtime_id: &str, may_choose_again: bool) -> Result<Started, Error> {
     if !may_choose_again {
         return start_when_port_is_free(runtime, runtime_id).await.map(|()| Started::Runs);
@@ -428,11 +438,12 @@ async fn start(runtime: &dyn Runtime, runtime_id: &str, may_choose_again: bool) 
     match runtime.start(runtime_id).await {
         Err(Error::PortTaken(_)) => {
             runtime.remove(runtime_id).await?;
-            // A port that is not one of the chosen may be the one, and about to be released.
+            // Wait briefly: the conflict may be on a fixed port that is about to be released, instead of an allocated
+            // one.
             tokio::time::sleep(PORT_RETRY_DELAY).await;
             Ok(Started::Removed)
         }
-        // An earlier attempt removed it, and its answer was lost.
+        // An earlier attempt removed the container, and the runtime's response was lost.
         Err(Error::NotFound(_)) => Ok(Started::Removed),
         started => started.map(|()| Started::Runs),
     }

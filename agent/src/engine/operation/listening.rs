@@ -1,4 +1,4 @@
-//! Waiting until somebody listens at the ports of a task to which others are led.
+//! Waits until a task listens on its service ports, to which other tasks connect by name.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -14,16 +14,17 @@ use crate::listening;
 use crate::runtime::Status;
 use crate::task::Task;
 
-/// How long that may take. After that the task counts as running all the same: its definition may have the wrong port.
+/// How long to wait for a task to listen on its service ports. After that it is reported as running anyway, because its
+/// definition may have the wrong port.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// How often it is looked, at first and later.
+/// The initial and the maximum interval between checks of a task's ports.
 const FIRST_LOOK: Duration = Duration::from_millis(50);
 const LATER_LOOK: Duration = Duration::from_millis(250);
 
 // === impl Operator ===
 
 impl Operator {
-    /// Ends once somebody does.
+    /// Returns an operation that completes when the task listens on all its service ports, or the wait times out.
     pub(in crate::engine) fn await_ports(self: &Arc<Self>, task: &Task) -> BoxFuture<'static, Answer> {
         let (operator, id) = (Arc::clone(self), task.desired().id.clone());
         let (ports, address) = (task.desired().awaited_ports.clone(), task.address());
@@ -33,7 +34,7 @@ impl Operator {
             let (begun, mut pause) = (Instant::now(), FIRST_LOOK);
             while begun.elapsed() < PATIENCE {
                 let is_heard = match address {
-                    // The address of a simulated task may be somebody else's, and is never contacted.
+                    // Never connect to a simulated task's address, which may belong to a real machine.
                     _ if operator.runtime.is_simulated() => true,
                     Some(address) => all_answer(address, &ports).await,
                     None => operator.all_listen(&containers, &ports).await,
@@ -54,7 +55,8 @@ impl Operator {
         .boxed()
     }
 
-    /// Whether each port has somebody, in any of the containers. Those that have ended wait for nobody.
+    /// Returns whether every port has a listener in one of the running containers. Also returns true if no container is
+    /// running, because there is nothing left to wait for.
     async fn all_listen(&self, containers: &[String], ports: &[u16]) -> bool {
         let (mut open, mut any) = (Vec::new(), false);
         for container in containers {
@@ -67,7 +69,8 @@ impl Operator {
     }
 }
 
-/// The containers of a task with an address of its own may be in a sandbox, whose sockets only it knows.
+/// Returns whether `address` accepts connections on every port. An `awsvpc` task is probed by connecting, because it
+/// may run in a sandbox whose sockets the host cannot see.
 async fn all_answer(address: Ipv4Addr, ports: &[u16]) -> bool {
     for port in ports {
         let connected = timeout(LATER_LOOK, TcpStream::connect((address, *port))).await;

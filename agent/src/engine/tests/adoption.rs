@@ -1,4 +1,4 @@
-//! Engines that end and come back, and containers that nobody wants.
+//! Tests of engine restarts and of orphaned containers.
 
 use berth_proto::ecs::v1::TaskStopCode;
 

@@ -1,4 +1,4 @@
-//! What cannot be launched, and a runtime that comes and goes.
+//! Tests of launch failures and of container runtime outages.
 
 use berth_proto::ecs::v1::{ContainerCondition, TaskStopCode};
 
@@ -96,7 +96,7 @@ async fn a_task_goes_on_without_a_container_that_it_can_do_without() {
         assert_eq!(given_up.runtime_id, "", "it was never made");
         assert!(given_up.reason.starts_with("TaskDependencyError: "), "{}", given_up.reason);
     }
-    // An agent that comes back remembers that it was given up.
+    // A restarted agent must not start the containers whose dependencies failed.
     agent.kill().await;
     let mut agent = host.start().await;
     agent.settle().await;

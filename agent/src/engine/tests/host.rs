@@ -1,4 +1,4 @@
-//! A host with a simulated runtime, on which engines come and go.
+//! A test fixture: a host with a simulated container runtime, on which engines can be started and killed.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::runtime::Runtime;
 use crate::runtime::sim::{self, Sim};
 use crate::task::hooks::image::{Images, PullBehavior};
 
-/// Far more than anything here takes in simulated time.
+/// The test timeout, far longer than any of these tests takes in simulated time.
 const PATIENCE: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Host {
@@ -97,7 +97,7 @@ impl Host {
         }
     }
 
-    /// Starts an engine over what the one before left.
+    /// Starts an engine on the ledger and containers that the previous engine left.
     pub(super) async fn start(&self) -> Running {
         let opened =
             Ledger::open(Box::new(self.store.clone()), Arc::new(Interner::default()), &self.entropy).await;
@@ -155,7 +155,7 @@ impl Running {
         self.send().await;
     }
 
-    /// Wants a task on the manifest stopped.
+    /// Sets the desired status of a task on the manifest to STOPPED.
     pub(super) async fn want_stopped(&mut self, id: &str) {
         if let Some(task) = self.tasks.get_mut(id) {
             task.set_desired_status(wire::DesiredTaskStatus::Stopped);
@@ -163,7 +163,7 @@ impl Running {
         self.send().await;
     }
 
-    /// Takes a task off the manifest.
+    /// Removes a task from the manifest.
     pub(super) async fn drop_task(&mut self, id: &str) {
         self.tasks.remove(id);
         self.send().await;
@@ -185,7 +185,7 @@ impl Running {
         self.generation
     }
 
-    /// Reads reports, acknowledging each, until this task has one like that.
+    /// Reads and acknowledges reports until the latest report of task `id` satisfies `wanted`.
     pub(super) async fn until(
         &mut self,
         id: &str,
@@ -209,10 +209,11 @@ impl Running {
         self.until(id, |report| report.last_status == status).await
     }
 
-    /// Reads what there is, after everything that is due has happened.
+    /// Lets the engine finish its pending work, and reads the resulting reports.
     pub(super) async fn settle(&mut self) {
         for _ in 0..10 {
-            // Each question passes through the engine's loop once, and time moves only when nobody has anything to do.
+            // Paused time only advances when all tokio tasks are idle, and each snapshot request passes through the
+            // engine's loop once.
             tokio::time::timeout(Duration::from_millis(10), std::future::pending::<()>()).await.ok();
             self.engine.snapshot().await;
             self.read().await;
@@ -244,7 +245,7 @@ impl Running {
         }
     }
 
-    /// Ends the engine as a kill would: nothing is told, nothing is stopped.
+    /// Ends the engine as if the agent were killed: it sends no further reports and stops no containers.
     pub(super) async fn kill(self) {
         self.shutdown.drain(PATIENCE).await.expect("ends");
     }

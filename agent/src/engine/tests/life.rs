@@ -1,4 +1,4 @@
-//! From the manifest to the end.
+//! Tests of a task's lifecycle, from its arrival on the manifest until it has stopped.
 
 use berth_proto::ecs::v1::{ContainerCondition, HealthCheck, HealthStatus, TaskStopCode};
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! What fits, what waits.
+//! Tests of resource admission and host port allocation.
 
 use berth_proto::ecs::v1::{ContainerDefinition, PortMapping, TaskStopCode};
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ async fn ports_are_told_as_they_are_bound() {
     assert_eq!((bindings[0].container_port(), bindings[0].host_port()), (80, 8080));
     assert_eq!(bindings[1].container_port(), 81);
     assert!(bindings[1].host_port() >= 49_153);
-    // The port that was chosen is held like one that was asked for.
+    // A dynamically assigned host port is reserved just like a fixed one.
     let mut other = container("web", "nginx");
     other.port_mappings = vec![mapping(80, bindings[1].host_port())];
     agent.want([task("other", vec![other])]).await;

@@ -1,4 +1,4 @@
-//! Rows of input and what comes of it.
+//! Table-driven tests of parsing fault injection requests.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Rows of input and what comes of it.
+//! Tests of the nftables and `tc` steps that are planned for faults.
 
 use super::*;
 
@@ -127,7 +127,7 @@ fn what_a_task_left_is_swept_and_nothing_of_others() {
     assert_eq!(sweep(&late, is_wanted), [unqueue("eth0"), delete(gone)]);
     let late = observed(&[(gone, &["egress-tcp-80"]), (there, &["network-latency"])], &[("eth0", true)]);
     assert_eq!(sweep(&late, is_wanted), [delete(gone)]);
-    // Somebody flushed all rules.
+    // Another process flushed all nftables rules, which left only the qdisc.
     assert_eq!(sweep(&observed(&[], &[("eth0", true)]), is_wanted), [unqueue("eth0")]);
     assert_eq!(sweep(&observed(&[(there, &["egress-tcp-80"])], &[]), is_wanted), []);
 }

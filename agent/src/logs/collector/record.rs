@@ -1,4 +1,4 @@
-//! From events to OpenTelemetry's log records, and from a container to the resource that they are of. Pure.
+//! Converts log events to OpenTelemetry log records, and containers to OpenTelemetry resources. Does no I/O.
 //!
 //! Source: OpenTelemetry semantic conventions, registry: `aws`, `cloud`, `container`, `host`, `log`, `service`.
 
@@ -16,16 +16,15 @@ use crate::logs::options::Options;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// What is the same for all containers of an instance.
+/// The resource attributes that all containers of an instance share.
 #[derive(Clone, Debug, Default)]
 pub struct Host {
-    /// Name of the host.
     pub name: String,
-    /// Its availability zone.
+    /// The host's availability zone.
     pub zone: Option<String>,
 }
 
-/// What a collector is sent: events of one container, seen at this moment.
+/// Builds the export request for the events of one container, with `seen_at_ms` as their observed time.
 pub(super) fn request(
     host: &Host,
     options: &Options,
@@ -51,7 +50,7 @@ pub(super) fn request(
 
 fn record(event: ContainerLogEvent, seen_at_ns: u64) -> LogRecord {
     let source = if is_stderr(&event) { "stderr" } else { "stdout" };
-    // The position that the event has however often it is sent: records with the same one are the same.
+    // An event keeps its position when it is resent, so the position identifies duplicate records.
     let uid = format!("{:016x}{:016x}", event.order, event.origin);
     LogRecord {
         time_unix_nano: event.order,
@@ -65,7 +64,7 @@ fn record(event: ContainerLogEvent, seen_at_ns: u64) -> LogRecord {
     }
 }
 
-/// What is known of the container. Nothing stands there empty.
+/// Returns the container's resource attributes, omitting those with empty values.
 fn attributes(host: &Host, options: &Options) -> Vec<KeyValue> {
     let writer = &options.writer;
     let service = writer.task_group.strip_prefix("service:").unwrap_or(&writer.family);

@@ -1,4 +1,4 @@
-//! Where a collector is, and what it is told with every call, as a configuration says it.
+//! Configuration of the log collector: its URL and the headers for every request.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,22 +8,21 @@ use serde::{Deserialize, Serialize, Serializer};
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::transport::Uri;
 
-/// A collector.
+/// The endpoint and request headers of a log collector.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Where it is.
     pub url: Url,
-    /// What it is told with every call.
+    /// Headers that are sent with every request.
     pub headers: MetadataMap,
 }
 
-/// `http://HOST[:PORT]` or `https://HOST[:PORT]`.
+/// A collector's URL: `http://HOST[:PORT]` or `https://HOST[:PORT]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Url(pub(super) Uri);
 
-/// `NAME=VALUE,...` with values percent-encoded, as in `OTEL_EXPORTER_OTLP_HEADERS`. Keys to collectors stand here, so it is
-/// never shown.
+/// Request headers as `NAME=VALUE,...` with percent-encoded values, as in `OTEL_EXPORTER_OTLP_HEADERS`. They can
+/// contain API keys, so they are never printed.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Headers(String);
@@ -60,13 +59,13 @@ impl From<Url> for String {
 // === impl Headers ===
 
 impl Headers {
-    /// Those of the environment.
+    /// Reads the headers from an environment variable.
     #[must_use]
     pub fn of_environment(variable: &str) -> Option<Self> {
         std::env::var(variable).ok().map(Self)
     }
 
-    /// As they are sent. An error says which of them is wrong, and nothing of what it says.
+    /// Parses the headers into gRPC metadata. An error gives the number of the invalid header, but never its content.
     pub fn metadata(&self) -> Result<MetadataMap, String> {
         let mut metadata = MetadataMap::new();
         let headers = self.0.split(',').filter(|header| !header.trim().is_empty());

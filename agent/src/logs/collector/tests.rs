@@ -1,4 +1,4 @@
-//! What a collector is sent, and what becomes of its answers.
+//! Tests of the requests to a log collector and of how its responses are handled.
 
 use std::collections::BTreeMap;
 
@@ -138,7 +138,7 @@ fn only_what_can_pass_is_tried_again_and_not_before_the_collector_says() {
     }
 }
 
-/// Answers in turn as it is told, and keeps what it was asked.
+/// A fake collector that returns scripted responses in order and records the requests.
 struct Answers {
     next: Mutex<Vec<Result<ExportLogsServiceResponse, Status>>>,
     asked: Arc<Mutex<Vec<String>>>,

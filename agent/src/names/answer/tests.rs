@@ -1,4 +1,4 @@
-//! Questions as programs ask them, and what they get.
+//! Tests of the responses to DNS queries.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ fn asked(name: &str, kind: Rtype) -> Reply {
     answer(&question(name, kind), (&table(), true), 12_345, None)
 }
 
-/// The code of an answer, and its records with those of its last section behind a bar.
+/// Formats a response as `RCODE: answer records | additional records`.
 fn read(reply: &Reply) -> String {
     let Reply::Said(bytes) = reply else { return format!("{reply:?}") };
     let message = Message::from_octets(bytes.as_slice()).unwrap();

@@ -1,7 +1,7 @@
-//! The nftables rules of VPCs. Pure. Without VPCs there are none.
+//! Renders the nftables rules that isolate VPCs. Does no I/O, and produces no rules if there are no VPCs.
 //!
-//! A task's new connections are checked before routing, so that the ports of proxies are covered too. What arrives for a
-//! task is checked again, because its sender's agent may be too old to know VPCs.
+//! A task's new connections are checked before routing, so that the ports of proxies are covered too. Incoming
+//! connections are checked again at the receiving task, because the sender's agent may be too old to support VPCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -17,17 +17,17 @@ use crate::network::fleet::{End, Fleet, Group, Rule};
 use crate::network::link::TaskLink;
 use crate::network::vpc::{Listener, Reserved, Subnet};
 
-/// The set of addresses from subnets that this host has routes to.
+/// The name of the nftables set of task addresses in VPC subnets that this host has routes to.
 pub(super) const ROUTED: &str = "routed";
-/// The set of addresses from which hosts connect.
+/// The name of the nftables set of source addresses that hosts connect from.
 const HOSTS: &str = "hosts";
 
-/// See the module.
+/// The inputs of the VPC isolation rules for this host.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Isolation {
-    /// The links of this host's tasks.
+    /// The link names of this host's tasks, grouped by the rules that apply to them.
     classes: BTreeMap<Class, Vec<String>>,
-    /// Of the VPCs that this host's tasks are in, each with the addresses of its tasks.
+    /// The subnets of the VPCs that this host's tasks are in, each with the addresses of its tasks.
     subnets: Vec<(Subnet, BTreeSet<Ipv4Addr>)>,
     listeners: Vec<Listener>,
     routed: BTreeSet<Ipv4Addr>,
@@ -38,7 +38,7 @@ pub(super) struct Isolation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     vpc_id: String,
-    /// Their subnet has no default route, or is not known.
+    /// Whether the tasks' subnet has no default route or is unknown.
     is_closed: bool,
 }
 
@@ -80,12 +80,13 @@ impl Isolation {
         Self { classes, subnets, listeners: vpcs.listeners.clone(), routed, hosts }
     }
 
-    /// Whether it adds nothing to the table.
+    /// Returns whether there are no isolation rules to add to the table.
     pub(super) fn is_empty(&self) -> bool {
         self.classes.is_empty()
     }
 
-    /// A group as it applies to tasks of a VPC, with a suffix for its id. None if none of its rules names a subnet.
+    /// Expands a security group's rules for the tasks of one VPC. Returns a suffix for the group's id and the expanded
+    /// group, or `None` if no rule refers to a subnet.
     pub(super) fn expand(&self, group: &Group, vpc_id: &str) -> Option<(usize, Group)> {
         let rules = |rules: &[Rule], is_ingress: bool| -> Vec<Rule> {
             let each = rules.iter().flat_map(|rule| {
@@ -99,7 +100,8 @@ impl Isolation {
             .then(|| (number, Group { ingress, egress, ..Group::default() }))
     }
 
-    /// A block means the tasks and the load balancers of the subnets that it contains. Inside the VPC it means nothing else.
+    /// Expands a rule's CIDR block to the tasks and load balancers of the subnets that it contains. If the block lies
+    /// within the VPC, it then matches nothing else.
     fn ends(&self, end: &End, vpc_id: &str, is_ingress: bool) -> Vec<End> {
         let block = match end {
             End::Addresses(block) if block.prefix() > 0 => *block,
@@ -123,13 +125,14 @@ impl Isolation {
         ends
     }
 
-    /// The subnets of a VPC, each with the name of its set.
+    /// Returns the subnets of a VPC, each with the name of its nftables set.
     fn subnets_of<'a>(&'a self, vpc_id: &'a str) -> impl Iterator<Item = (String, &'a Subnet)> {
         let own = self.subnets.iter().enumerate().filter(move |(_, (subnet, _))| subnet.vpc_id == vpc_id);
         own.map(|(number, (subnet, _))| (format!("subnet_{number}"), subnet))
     }
 
-    /// `virtual_ips` are those of network aliases, which are translated later.
+    /// Writes the isolation sets and chains. `virtual_ips` are the addresses of network aliases, which a later chain
+    /// translates.
     pub(super) fn write(
         &self,
         text: &mut String,
@@ -169,7 +172,7 @@ impl Isolation {
     }
 
     fn outbound(&self, class: &Class, range: Block, virtual_ips: &[Ipv4Addr]) -> Vec<String> {
-        // The resolver's packets are not tracked.
+        // The DNS resolver's packets bypass connection tracking.
         let mut rules = vec![
             format!("ip daddr {ENDPOINT} ct state untracked accept"),
             format!("ip daddr {ENDPOINT} tcp dport 80 accept"),
@@ -183,7 +186,7 @@ impl Isolation {
             Scope::Outside => !class.is_closed,
             Scope::Hosts => true,
         };
-        // A listener with an address of its own comes before those on all addresses, as in the kernel.
+        // A listener on a specific address takes precedence over wildcard listeners, as in the kernel.
         let (mut addressed, mut everywhere) = (Vec::new(), Vec::new());
         for (is_admitted, verdict) in [(true, "accept"), (false, "drop")] {
             let listeners = || self.listeners.iter().filter(|listener| admits(listener) == is_admitted);
@@ -216,7 +219,7 @@ impl Isolation {
     }
 }
 
-/// An anonymous set. None without elements.
+/// Formats the elements as an anonymous nftables set. Returns `None` if there are none.
 fn braced(elements: impl Iterator<Item = String>) -> Option<String> {
     let elements = Vec::from_iter(elements.collect::<BTreeSet<String>>());
     (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))

@@ -1,4 +1,4 @@
-//! Steps from what is to what should be, and what is left to do after them: nothing.
+//! Tests that a plan reaches the desired state, so that planning again yields no steps.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn peer(block_text: &str, at: &str) -> Peer {
     Peer { block: block(block_text), address: address(at), public_key: None }
 }
 
-/// The same, with a key.
+/// Returns the peer with a WireGuard public key added.
 fn keyed(peer: Peer, key: u8) -> Peer {
     Peer { public_key: Some(PublicKey::new([key; 32])), ..peer }
 }
@@ -29,14 +29,14 @@ fn wanted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Wanted {
     Wanted { tasks, block: Some(block("100.64.0.0/24")), peers: Some(peers), ..Wanted::default() }
 }
 
-/// A host that is 10.0.0.1 in 10.0.0.0/24, and has nothing of ours.
+/// Returns a host with the address 10.0.0.1 in 10.0.0.0/24, and without any of Berth's links or routes.
 fn host() -> Observed {
     let own = address("10.0.0.1");
     let subnet = Subnet { block: block("10.0.0.0/24"), own, link: "eth0".to_owned() };
     Observed { subnets: vec![subnet], ..Observed::default() }
 }
 
-/// What is after these steps were carried out.
+/// Simulates the steps and returns the resulting kernel state.
 fn after(mut observed: Observed, steps: &[Step]) -> Observed {
     let link = |address| Link { index: 7, is_up: true, address };
     for step in steps.iter().cloned() {
@@ -83,7 +83,7 @@ fn after(mut observed: Observed, steps: &[Step]) -> Observed {
     observed
 }
 
-/// Carries out the plan, and makes sure that nothing is left to do.
+/// Simulates the plan, and asserts that planning again yields no steps.
 fn settle(wanted: &Wanted, observed: Observed) -> Observed {
     let steps = plan(wanted, &observed);
     let settled = after(observed, &steps);
@@ -183,7 +183,7 @@ fn where_the_network_drops_foreign_addresses_the_overlay_is_used_within_it_too()
     assert!(settled.routes.iter().all(|route| route.link == OVERLAY) && settled.routes.len() == 1);
 }
 
-/// Everything between hosts is encrypted, and this host has a key.
+/// Returns a desired state with encryption enabled and a WireGuard key for this host.
 fn encrypted(tasks: Vec<TaskLink>, peers: Vec<Peer>) -> Wanted {
     Wanted { encrypted: true, public_key: Some(PublicKey::new([1; 32])), ..wanted(tasks, peers) }
 }

@@ -1,4 +1,4 @@
-//! What Docker is told to create: a launch as a request body.
+//! Converts a [`Launch`] into the body of Docker's request to create a container.
 
 use std::collections::HashMap;
 
@@ -17,11 +17,12 @@ use crate::sandbox;
 
 const BYTES_PER_MIB: i64 = 1 << 20;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// In what time a container may use up its CPU time, in microseconds: the kernel's default.
+/// The period over which a container's CPU quota applies, in microseconds. This is the kernel's default.
 pub(super) const CPU_PERIOD_US: i64 = 100_000;
 const CPU_UNITS_PER_CORE: i64 = 1_024;
 
-/// The request that creates the container of this launch, with these ranges of ports, and with its limit of disk or without.
+/// Builds the request that creates the container, with the port ranges in `published`. The disk limit is included only
+/// if `limits_disk` is true.
 pub(super) fn body(launch: &Launch, published: &[Published], limits_disk: bool) -> ContainerCreateBody {
     let container = &launch.definition;
     let sandbox = launch.sandbox.as_ref().map(|of| format!("{}={of}", sandbox::VARIABLE));
@@ -108,19 +109,20 @@ fn environment(pair: &ecs::KeyValuePair) -> String {
     format!("{}={}", pair.name(), pair.value())
 }
 
-/// CPU time within a period. Docker's own count of CPUs means the same, but may not be more than the host has, and an operator may
-/// offer more.
+/// Converts CPU units into microseconds of CPU time per period. Docker's `NanoCpus` is equivalent, but cannot exceed
+/// the host's CPU count, and an operator may register more CPU than the host has.
 pub(super) fn cpu_quota(units: u32) -> i64 {
     i64::from(units) * CPU_PERIOD_US / CPU_UNITS_PER_CORE
 }
 
-/// ECS: no swap at all for 0, memory + swap for more; without `maxSwap` the host decides.
+/// Returns the limit on memory plus swap, in bytes. As in ECS, a `maxSwap` of 0 disables swap, and the host's default
+/// applies without `maxSwap`.
 fn memory_swap(launch: &Launch, linux: &ecs::LinuxParameters) -> Option<i64> {
     let memory = i64::from(launch.memory_limit_mib?);
     linux.max_swap.map(|swap| (memory + i64::from(swap)) * BYTES_PER_MIB)
 }
 
-/// Containers of a task see each other's processes in the namespace of the one that holds what they share.
+/// Returns Docker's PID mode. In `task` mode, containers join the PID namespace of the task's pause container.
 fn pid_mode(launch: &Launch) -> Option<String> {
     match launch.pid_mode {
         ecs::PidMode::Host => Some("host".to_owned()),
@@ -129,7 +131,8 @@ fn pid_mode(launch: &Launch) -> Option<String> {
     }
 }
 
-/// The container that holds what the others of a task share lets them share its memory.
+/// Returns Docker's IPC mode. In `task` mode, the pause container makes its IPC namespace shareable and the other
+/// containers join it.
 fn ipc_mode(launch: &Launch) -> Option<String> {
     match (launch.ipc_mode, &launch.namespaces_of) {
         (ecs::IpcMode::Host, _) => Some("host".to_owned()),
@@ -140,7 +143,7 @@ fn ipc_mode(launch: &Launch) -> Option<String> {
     }
 }
 
-/// The image's own health check is never used: ECS knows only the one of the task definition.
+/// Converts the task definition's health check. As in ECS, the image's own health check is never used.
 fn health_check(check: Option<&ecs::HealthCheck>) -> HealthConfig {
     let Some(check) = check.filter(|check| !check.command.is_empty()) else {
         return HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() };
@@ -162,7 +165,7 @@ fn bind(mount: &crate::runtime::Mount) -> String {
     format!("{}:{}{mode}", mount.source, mount.container_path)
 }
 
-/// Unlike a [`bind`], nothing is made in the place of what is not there.
+/// Returns a bind mount for a file. Unlike with [`bind`], Docker does not create the source if it is missing.
 fn file(file: &crate::runtime::Mount) -> BindMount {
     BindMount {
         typ: Some(MountType::BIND),
@@ -180,8 +183,9 @@ fn log_config(log: &ecs::LogConfiguration) -> HostConfigLogConfig {
     }
 }
 
-/// Lets a log go through a buffer, where the engine's own configuration gives one to every container and so refuses a log
-/// without. It is large enough for what a disk takes in seconds. False when that is so already.
+/// Switches the container's log to non-blocking mode, with a buffer that holds several seconds of disk writes. Docker
+/// rejects blocking mode if its own configuration sets a buffer size for all containers. Returns false if the mode did
+/// not change.
 pub(super) fn buffer_log(body: &mut ContainerCreateBody) -> bool {
     let log = body.host_config.as_mut().and_then(|host| host.log_config.as_mut());
     let Some(options) = log.and_then(|log| log.config.as_mut()) else { return false };
@@ -239,7 +243,7 @@ fn tmpfs(tmpfs: &ecs::Tmpfs) -> (String, String) {
     (tmpfs.container_path().to_owned(), options.collect::<Vec<_>>().join(","))
 }
 
-/// An empty object, which Docker wants for a port it shall publish.
+/// Docker's port bindings: the host ports for each container port.
 pub(super) type Ports = HashMap<String, Option<Vec<bollard::models::PortBinding>>>;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What Docker knows of a container beyond its life, and what the container uses.
+//! Reads a container's details (mounts, networks, health) and resource usage from Docker.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::error::{explain, is_status};
 use crate::runtime::{Details, Error, HealthDetails, Network};
 
-/// A container that was inspected.
+/// Converts Docker's inspect response into [`Details`].
 pub(super) fn details(found: ContainerInspectResponse) -> Details {
     let config = found.config.unwrap_or_default();
     let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
@@ -26,13 +26,13 @@ pub(super) fn details(found: ContainerInspectResponse) -> Details {
     }
 }
 
-/// What a container uses now; none when it does not run.
+/// Returns a container's current resource usage, or `None` if it is not running.
 pub(super) async fn stats(client: &Client, runtime_id: &str) -> Result<Option<Value>, Error> {
     let options = StatsOptions { stream: false, one_shot: true };
     match client.stats(runtime_id, Some(options)).next().await {
         Some(Ok(stats)) => {
             let stats = serde_json::to_value(stats);
-            // Of one that does not run Docker tells zeros, and no time.
+            // For a container that is not running, Docker returns zeros and no timestamp.
             let is_real = |stats: &Value| stats["pids_stats"]["current"].is_u64();
             Ok(stats.ok().filter(is_real))
         }
@@ -42,7 +42,7 @@ pub(super) async fn stats(client: &Client, runtime_id: &str) -> Result<Option<Va
     }
 }
 
-/// What a container has written into its own layer.
+/// Returns the size of a container's writable layer, in bytes.
 pub(super) async fn written(client: &Client, runtime_id: &str) -> Result<Option<u64>, Error> {
     let options = InspectContainerOptions { size: true };
     match client.inspect_container(runtime_id, Some(options)).await {

@@ -1,10 +1,10 @@
-//! Docker's errors in the agent's terms.
+//! Converts and classifies Docker's errors.
 
 use bollard::errors::Error as Docker;
 
 use crate::runtime::Error;
 
-/// What an error means for the operation it ended.
+/// Converts a Docker client error into the agent's runtime error.
 pub(super) fn explain(error: Docker) -> Error {
     match error {
         Docker::DockerResponseServerError { status_code: 404, message } => {
@@ -24,22 +24,22 @@ pub(super) fn explain(error: Docker) -> Error {
     }
 }
 
-/// Whether Docker answered with this HTTP status.
+/// Returns whether Docker responded with this HTTP status.
 pub(super) fn is_status(error: &Docker, status: u16) -> bool {
     matches!(error, Docker::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
-/// Whether a limit of a container's disk is what Docker refused: only some of its storage drivers have one.
+/// Returns whether Docker rejected a container's disk limit, which only some storage drivers support.
 pub(super) fn is_about_storage(error: &Docker) -> bool {
     matches!(error, Docker::DockerResponseServerError { message, .. } if message.contains("storage-opt"))
 }
 
-/// Whether Docker refused a log without a buffer, because its own configuration has a size for one.
+/// Returns whether Docker rejected an unbuffered log because its own configuration sets `max-buffer-size`.
 pub(super) fn is_about_log_buffer(error: &Docker) -> bool {
     matches!(error, Docker::DockerResponseServerError { message, .. } if message.contains("max-buffer-size"))
 }
 
-/// ECS shows what Docker's own client shows.
+/// Formats an error message as the Docker CLI does, because ECS shows that text.
 fn from_daemon(message: &str) -> String {
     format!("Error response from daemon: {}", message.trim())
 }

@@ -1,7 +1,7 @@
-//! Docker's events, for as long as the agent runs: over restarts of Docker, and without a gap.
+//! Streams Docker's events without gaps for as long as the agent runs, even across Docker restarts.
 //!
-//! Docker keeps its last 256 events and replays them from a given moment, so a reader that was away for a moment misses
-//! nothing. One that was away for longer is told to compare everything.
+//! Docker retains its last 256 events and replays them from a given time, so a short disconnection loses nothing. To
+//! cover longer ones, every connection starts with `Event::Resync`, which makes the agent inspect its containers again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,9 +16,11 @@ use super::Docker;
 use super::error::explain;
 use crate::runtime::{Error, Event};
 
-/// Docker is on the same host: asking it again costs little, and every moment is a moment in which exits go unseen.
+/// The delay before reconnecting to Docker. It is short because retries on the same host are cheap, and container exits
+/// go unnoticed until then.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// How long a late `oom` event is waited for. It delays the report of every other container that SIGKILL ended.
+/// How long to wait for a late `oom` event. The wait delays the exit report of containers that got SIGKILL for another
+/// reason.
 const OOM_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 struct Reader {
@@ -28,7 +30,7 @@ struct Reader {
     stream: Option<BoxStream<'static, Result<EventMessage, bollard::errors::Error>>>,
 }
 
-/// Events of this instance's containers.
+/// Streams the events of this container instance's containers.
 pub(super) fn stream(docker: Docker) -> BoxStream<'static, Event> {
     let since_ms = docker.clock.unix_ms();
     let reader = Reader { docker, since_ms, is_connected: false, stream: None };
@@ -89,7 +91,7 @@ impl Reader {
         let mut filters: HashMap<_, _> = self.docker.own();
         filters.insert("type".to_owned(), vec!["container".to_owned()]);
         filters.insert("event".to_owned(), vec!["die".to_owned(), "health_status".to_owned()]);
-        // The second before, for the clocks of events are cut to whole seconds.
+        // Start one second earlier, because event times are truncated to whole seconds.
         let since = (self.since_ms / 1_000).saturating_sub(1).to_string();
         let options = EventsOptions { since: Some(since), until: None, filters: Some(filters) };
         self.stream = Some(client.events(Some(options)).boxed());

@@ -1,4 +1,4 @@
-//! Commands in containers.
+//! Runs commands in containers with Docker's exec API.
 
 use bollard::Docker as Client;
 use bollard::container::LogOutput;
@@ -11,10 +11,10 @@ use crate::limits;
 use crate::runtime::Error;
 use crate::runtime::reach::{ExecOptions, ExecStreams, TerminalSize};
 
-/// What Docker does not tell of a command that ended.
+/// The exit code of a finished command for which Docker reports none.
 const UNKNOWN_EXIT: i32 = 255;
 
-/// Starts a command.
+/// Starts a command in a container and attaches to its standard streams.
 pub(super) async fn start(
     client: &Client,
     runtime_id: &str,
@@ -47,7 +47,7 @@ pub(super) async fn start(
     }
 }
 
-/// Tells a command the size of its terminal. One that has ended does not need it.
+/// Resizes a command's terminal. It is not an error if the command has exited.
 pub(super) async fn resize(client: &Client, id: &str, size: TerminalSize) -> Result<(), Error> {
     let options = ResizeExecOptions { height: size.rows, width: size.columns };
     match client.resize_exec(id, options).await {
@@ -56,27 +56,27 @@ pub(super) async fn resize(client: &Client, id: &str, size: TerminalSize) -> Res
     }
 }
 
-/// With what a command ended; none while it runs.
+/// Returns a command's exit code, or `None` while it is running.
 pub(super) async fn exit_code(client: &Client, id: &str) -> Result<Option<i32>, Error> {
     let found = client.inspect_exec(id).await.map_err(explain)?;
     let code = found.exit_code.and_then(|code| i32::try_from(code).ok());
     Ok(if found.running == Some(true) { None } else { Some(code.unwrap_or(UNKNOWN_EXIT)) })
 }
 
-/// Hangs up on a command, as a terminal that is closed does, and kills it if it does not mind. Docker itself leaves it
-/// running when nobody is there any more.
+/// Sends SIGHUP to a command, as closing a terminal does, and SIGKILL if it keeps running. Docker itself leaves the
+/// command running after its client disconnects.
 pub(super) async fn end(client: &Client, runtime_id: &str, id: &str) -> Result<(), Error> {
     for signal in [Signal::HUP, Signal::KILL] {
         let Some(command) = process(client, runtime_id, id).await? else { return Ok(()) };
-        // It may have ended just now.
+        // The process may have just exited.
         let _ = kill_process_group(command, signal);
         tokio::time::sleep(limits::HANG_UP_GRACE).await;
     }
     Ok(())
 }
 
-/// The first process of a container. Its number means something else here when Docker runs on another machine, so what the
-/// process belongs to is looked at.
+/// Returns the host PID of a container's main process. If Docker runs on another machine, the PID means an unrelated
+/// process here, so the process's cgroup is checked.
 pub(super) async fn first_process(client: &Client, runtime_id: &str) -> Result<Option<u32>, Error> {
     let container = client.inspect_container(runtime_id, None).await.map_err(explain)?;
     let pid = container.state.and_then(|state| state.pid).and_then(|pid| u32::try_from(pid).ok());
@@ -87,7 +87,7 @@ pub(super) async fn first_process(client: &Client, runtime_id: &str) -> Result<O
     Ok(pid.filter(is_of_it))
 }
 
-/// The process of a command that runs, if it is in the container as it is seen from here.
+/// Returns the PID of a running command, if that local process is in the container's PID namespace.
 async fn process(client: &Client, runtime_id: &str, id: &str) -> Result<Option<Pid>, Error> {
     let found = match client.inspect_exec(id).await {
         Err(error) if is_status(&error, 404) => return Ok(None),

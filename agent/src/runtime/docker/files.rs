@@ -1,4 +1,4 @@
-//! Files of containers, as tar archives.
+//! Copies files to and from containers, as tar archives.
 
 use bollard::Docker as Client;
 use bollard::query_parameters::{
@@ -10,14 +10,14 @@ use super::error::{explain, is_status};
 use crate::runtime::Error;
 use crate::runtime::reach::{Archive, FileKind};
 
-/// The bits of Docker's file modes that say what a file is.
+/// The file type bits in Docker's file modes.
 const DIRECTORY: u32 = 1 << 31;
 const SYMLINK: u32 = 1 << 27;
 
-/// What a path leads to, also through a link.
+/// Returns the kind of file at a path in a container, following symlinks.
 pub(super) async fn stat(client: &Client, runtime_id: &str, path: &str) -> Result<FileKind, Error> {
     let mut path = path.to_owned();
-    // Docker resolves a link as far as it goes, so that the second question is about what is there.
+    // Docker resolves a symlink fully, so a second request is enough to find the type of its target.
     for _ in 0..2 {
         let options = ContainerArchiveInfoOptionsBuilder::default().path(&path).build();
         let found = match client.get_container_archive_info(runtime_id, Some(options)).await {
@@ -35,7 +35,7 @@ pub(super) async fn stat(client: &Client, runtime_id: &str, path: &str) -> Resul
     Ok(FileKind::Other)
 }
 
-/// A file or a directory. That it is not there is told at once.
+/// Reads a file or directory as a tar archive. A missing path is an error of this call, not of the stream.
 pub(super) async fn read(client: &Client, runtime_id: &str, path: &str) -> Result<Archive, Error> {
     let options = DownloadFromContainerOptionsBuilder::default().path(path).build();
     let mut archive = client.download_from_container(runtime_id, Some(options)).boxed();

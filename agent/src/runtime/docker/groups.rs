@@ -1,10 +1,11 @@
-//! Control groups of tasks: the kernel holds all containers of such a task to the limits that it has as a whole.
+//! Task-level cgroups, with which the kernel enforces a task's limits on all its containers together.
 //!
-//! A group lies where Docker has its containers anyway, so that tasks with a group and containers without one compete for the
-//! processor on equal terms. Whose it is, its name says; so the kernel is asked which ones there are, and nothing has to be
-//! remembered over a restart. Docker puts a container into the group that its launch names.
+//! A task's cgroup is created under the same parent as Docker's containers, so tasks with a cgroup and containers
+//! without one compete equally for CPU. Its name contains the instance and task ids, so the agent can list the cgroups
+//! from the kernel and stores nothing across restarts. Docker puts a container into the cgroup that its launch names.
 //!
-//! With Docker's driver `cgroupfs` a group is a folder of the kernel's ([`folders`]), with `systemd` a slice ([`slices`]).
+//! With Docker's `cgroupfs` driver a cgroup is a directory ([`folders`]). With the `systemd` driver it is a slice
+//! ([`slices`]).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,49 +23,50 @@ mod values;
 
 use values::Weights;
 
-/// Where Linux has its control groups. Docker expects them there as well.
+/// The cgroup mount point, where Docker also expects it.
 const TOP: &str = "/sys/fs/cgroup";
-/// By which groups of ours are known.
+/// The name prefix that identifies Berth's cgroups.
 const PREFIX: &str = "berth";
 
-/// The groups of one instance's tasks.
+/// The cgroups of one container instance's tasks.
 pub(super) struct Groups {
     instance_id: String,
-    /// What Docker was told as its `--cgroup-parent`.
+    /// The value of the Docker daemon's `--cgroup-parent` option.
     parent: Option<String>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Where groups are, as it was seen last.
+    /// The last detected location of the task cgroups.
     place: Option<Place>,
-    /// The groups that this run of the agent made, by task, as launches name them.
+    /// The cgroups that this agent process created, by task id. Each value is the cgroup parent for the task's
+    /// containers.
     made: BTreeMap<String, String>,
-    /// Somebody was told that there can be none.
+    /// Whether the agent has already logged that task-level cgroups are unavailable.
     is_told: bool,
 }
 
-/// Which control groups a kernel has: one tree with everything in it, or a tree for each resource.
+/// The cgroup version: v1 has one hierarchy per controller, and v2 has a single unified hierarchy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
     One,
     Two,
 }
 
-/// Where the groups of tasks are, and who makes them.
+/// The location of task cgroups, which also determines whether the agent or systemd creates them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Place {
     version: Version,
     parent: Parent,
 }
 
-/// What Docker's containers are in unless their launch says otherwise.
+/// The default parent cgroup of Docker's containers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Parent {
-    /// A path below the top of each tree.
+    /// A path relative to the root of each cgroup hierarchy.
     Folder(String),
-    /// The name of a slice.
+    /// The name of a systemd slice.
     Slice(String),
 }
 
@@ -75,7 +77,8 @@ impl Groups {
         Self { instance_id: instance_id.to_owned(), parent, state: Mutex::default() }
     }
 
-    /// Holds the containers of a task to these limits. The group as a launch names it; none, said once, where it cannot be made.
+    /// Creates a task's cgroup with these limits, and returns the cgroup parent for its containers. Returns `None` if
+    /// it cannot be created, which is logged only once.
     pub(super) async fn make(
         &self,
         client: &Client,
@@ -86,7 +89,7 @@ impl Groups {
         if let Some(group) = self.state.lock().made.get(task_id) {
             return Ok(Some(group.clone()));
         }
-        // Asked each time: whoever restarts Docker may give it another driver.
+        // Query Docker every time, because it may have been restarted with another cgroup driver.
         let about = client.info().await.map_err(explain)?;
         match self.try_make(&about, socket, task_id, limits).await {
             Ok(group) => {
@@ -106,7 +109,7 @@ impl Groups {
         }
     }
 
-    /// The tasks whose containers are held to limits together.
+    /// Returns the ids of the tasks that have a cgroup.
     pub(super) async fn tasks(&self, client: &Client, socket: Option<&Path>) -> Vec<String> {
         let known = self.state.lock().place.clone();
         let place = match known {
@@ -128,7 +131,7 @@ impl Groups {
         tokio::task::spawn_blocking(list).await.unwrap_or_default()
     }
 
-    /// Takes the group of a task away. One in which something still runs stays.
+    /// Removes a task's cgroup. Fails if it still contains a process.
     pub(super) async fn remove(&self, task_id: &str) -> Result<(), String> {
         self.state.lock().made.remove(task_id);
         let Some(place) = self.state.lock().place.clone() else { return Ok(()) };
@@ -141,7 +144,7 @@ impl Groups {
             }
             slices::remove(&folder_name).await?;
         }
-        // Where each resource has a tree of its own, systemd does not know all of them.
+        // With cgroup v1, systemd does not manage every hierarchy, so some directories may remain.
         blocking(move || folders::remove(&groups)).await
     }
 
@@ -171,7 +174,7 @@ impl Groups {
         }
     }
 
-    /// Where groups are now, if they can be made from here.
+    /// Detects and caches the current location of task cgroups. Returns an error if this agent cannot create them.
     async fn look(&self, about: &SystemInfo, socket: Option<&Path>) -> Result<Place, String> {
         let place = place(about, self.parent.as_deref())?;
         see_same_groups(socket.ok_or("Docker runs on another host")?).await?;
@@ -189,7 +192,7 @@ impl Groups {
 // === impl Place ===
 
 impl Place {
-    /// The folders in which groups are, one in each tree of the kernel's.
+    /// Returns the parent directory of the task cgroups in each cgroup hierarchy.
     fn trees(&self) -> Vec<PathBuf> {
         let below = match &self.parent {
             Parent::Folder(path) => path.trim_start_matches('/').to_owned(),
@@ -202,7 +205,7 @@ impl Place {
         tops.into_iter().map(|top| top.join(&below)).collect()
     }
 
-    /// What the folder of a group is called.
+    /// Returns the directory name of the cgroup with this name.
     fn folder_name(&self, name: &str) -> String {
         match &self.parent {
             Parent::Folder(_) => name.to_owned(),
@@ -210,7 +213,7 @@ impl Place {
         }
     }
 
-    /// The task of the group in this folder, if its name begins as those of the instance do.
+    /// Returns the task id in a cgroup's directory name, if the cgroup's name has this instance's prefix `start`.
     fn task_of(&self, folder: &str, start: &str) -> Option<String> {
         let first = self.folder_name(start);
         let (before, after) = match self.parent {
@@ -221,7 +224,7 @@ impl Place {
     }
 }
 
-/// Where Docker has its containers.
+/// Returns the cgroup version and the parent cgroup that Docker uses for its containers.
 fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
     let options = about.security_options.iter().flatten();
     if options.into_iter().any(|option| option.contains("name=rootless")) {
@@ -231,7 +234,7 @@ fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
         Some(SystemInfoCgroupVersionEnum::_2) => Version::Two,
         _ => Version::One,
     };
-    // Source of both defaults: Docker.
+    // Source of the default parents `docker` and `system.slice`: Docker.
     let parent = match about.cgroup_driver {
         Some(Driver::CGROUPFS) => {
             Parent::Folder(format!("/{}", parent.unwrap_or("docker").trim_matches('/')))
@@ -242,8 +245,8 @@ fn place(about: &SystemInfo, parent: Option<&str>) -> Result<Place, String> {
     Ok(Place { version, parent })
 }
 
-/// Whether a path means the same group here as it does to Docker. An agent in a container, or one whose Docker is, may see a
-/// part of them only, and would limit nothing.
+/// Checks that Docker and this agent are in the same cgroup namespace. If either runs in a container, a path may mean
+/// different cgroups to them, and the limits would have no effect.
 async fn see_same_groups(socket: &Path) -> Result<(), String> {
     let told = |error: std::io::Error| format!("read Docker's cgroup driver: {error}");
     let stream = tokio::net::UnixStream::connect(socket).await.map_err(told)?;

@@ -1,4 +1,4 @@
-//! What the host is, as Docker sees it, and what its Docker can do for a task definition.
+//! Reads the host's resources from Docker, and the capabilities that task definitions can require.
 
 use std::path::PathBuf;
 
@@ -11,12 +11,12 @@ use crate::disk::{DiskUse, of_path};
 use crate::runtime::{Error, Host};
 use crate::sandbox;
 
-/// Docker's API versions that task definitions may ask for, as the ECS agent lists them.
+/// The minor versions of the Docker API that task definitions may require, as the ECS agent lists them.
 const API_MINORS: std::ops::RangeInclusive<usize> = 17..=32;
-/// Log drivers that definitions may name and that need nothing but Docker.
+/// The log drivers that task definitions may use and that need nothing but Docker.
 const LOG_DRIVERS: [&str; 7] = ["json-file", "local", "syslog", "journald", "gelf", "fluentd", "splunk"];
 
-/// The host and its Docker, of which only one on this host can be asked for its disk.
+/// Describes the host and its Docker daemon. The disk size is known only if Docker runs on this host.
 pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Error> {
     let about = client.info().await.map_err(explain)?;
     let components = client.version().await.ok().and_then(|version| version.components).unwrap_or_default();
@@ -40,7 +40,7 @@ pub(super) async fn describe(client: &Client, is_local: bool) -> Result<Host, Er
     })
 }
 
-/// How full the file system is that images are on. A Docker on another host cannot be asked.
+/// Returns the usage of the file system that stores images. Works only if Docker runs on this host.
 pub(super) async fn disk_use(client: &Client) -> Option<DiskUse> {
     let about = client.info().await.ok()?;
     let places = image_places(&about);
@@ -48,14 +48,15 @@ pub(super) async fn disk_use(client: &Client) -> Option<DiskUse> {
     tokio::task::spawn_blocking(look).await.ok()?
 }
 
-/// Whether images are containerd's, as they are in new installations since Docker 29. Source: Docker's manual, "containerd image
-/// store".
+/// Returns whether Docker uses the containerd image store, the default for new installations since Docker 29. Source:
+/// Docker's manual, "containerd image store".
 pub(super) fn has_containerd_images(about: &SystemInfo) -> bool {
     let is_snapshotter = |pair: &Vec<String>| matches!(pair.as_slice(), [name, value] if name == "driver-type" && value.starts_with("io.containerd.snapshotter"));
     about.driver_status.iter().flatten().any(is_snapshotter)
 }
 
-/// Where images may be: below Docker's own folder, or in that of a containerd which others use too.
+/// Returns the directories that may store images: Docker's root directory, and containerd's if Docker uses the
+/// containerd image store.
 fn image_places(about: &SystemInfo) -> Vec<PathBuf> {
     let mut places: Vec<PathBuf> = about.docker_root_dir.iter().map(PathBuf::from).collect();
     if has_containerd_images(about) {
@@ -89,7 +90,7 @@ fn capabilities(about: &SystemInfo, api_minor: usize) -> Vec<String> {
     let always = [
         "com.amazonaws.ecs.capability.privileged-container",
         "ecs.capability.pid-ipc-namespace-sharing",
-        // With the host's own credentials, as ECS has it outside AWS.
+        // ECR pulls use the host's own credentials, as ECS does outside AWS.
         "com.amazonaws.ecs.capability.ecr-auth",
         "ecs.capability.execution-role-ecr-pull",
         "ecs.capability.efs",

@@ -1,4 +1,4 @@
-//! Images: find, pull, remove.
+//! Finds, pulls, tags, imports and removes Docker images.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::runtime::image_name::{self, repository};
 use crate::runtime::progress::PullProgress;
 use crate::runtime::{Error, Image};
 
-/// Begins the id of an image.
+/// The prefix of an image id.
 const ID_PREFIX: &str = "sha256:";
 
-/// The image, when it is on the host.
+/// Returns the image, or `None` if it is not on the host.
 pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Image>, Error> {
     let found = match client.inspect_image(reference).await {
         Ok(found) => found,
@@ -40,25 +40,25 @@ pub(super) async fn find(client: &Client, reference: &str) -> Result<Option<Imag
     }))
 }
 
-/// Credentials that somebody gave for one image, as Docker takes them.
+/// Converts the registry credentials for an image into Docker's format.
 pub(super) fn credentials(reference: &str, credentials: &RegistryCredentials) -> DockerCredentials {
     DockerCredentials {
         username: Some(credentials.username.clone()),
         password: Some(credentials.password.clone()),
-        // Engines with containerd's image store take no credentials that do not say for whom they are.
+        // With the containerd image store, Docker ignores credentials that do not name their registry.
         serveraddress: Some(registry(reference).to_owned()),
         ..Default::default()
     }
 }
 
-/// Brings an image to the host.
+/// Pulls an image and reports its progress. Fails if the pull stalls.
 pub(super) async fn pull(
     client: &Client,
     reference: &str,
     credentials: Option<DockerCredentials>,
     progress: &PullProgress,
 ) -> Result<(), Error> {
-    // Without a tag Docker would pull every tag there is.
+    // Without a tag, Docker would pull all tags of the repository.
     let image =
         if has_tag_or_digest(reference) { reference.to_owned() } else { format!("{reference}:latest") };
     let options = CreateImageOptions { from_image: Some(image), ..Default::default() };
@@ -71,7 +71,8 @@ pub(super) async fn pull(
     Ok(())
 }
 
-/// Pulls `from` and renames it. The agent's own endpoint detects a stalled download, so Docker may be silent for long.
+/// Pulls the image `from` and renames it to `name`. The agent's local registry endpoint detects stalled downloads, so
+/// the long unpack timeout applies throughout.
 pub(super) async fn pull_as(
     client: &Client,
     from: &str,
@@ -97,7 +98,8 @@ pub(super) async fn tag(client: &Client, image: &str, name: &str) -> Result<(), 
     client.tag_image(image, Some(options)).await.map_err(explain)
 }
 
-/// How long Docker may say nothing. With containerd's image store it is silent while it unpacks what has come.
+/// Returns how long to wait for the next pull event after this status. With the containerd image store, Docker sends no
+/// events while it unpacks layers.
 fn patience_after(status: &str) -> Duration {
     match status {
         "Download complete" | "Verifying Checksum" | "Extracting" | "Pull complete" | "Already exists" => {
@@ -107,7 +109,8 @@ fn patience_after(status: &str) -> Duration {
     }
 }
 
-/// What Docker says next of a pull. While it downloads it says something all the time, unless the registry has gone silent.
+/// Returns Docker's next pull event, or an error on timeout. Docker sends events continuously during a download, unless
+/// the registry has stalled.
 async fn next_word<T>(
     told: &mut (impl Stream<Item = Result<T, bollard::errors::Error>> + Unpin),
     patience: Duration,
@@ -120,7 +123,7 @@ async fn next_word<T>(
     }
 }
 
-/// Reads one line of what Docker says while it pulls.
+/// Updates `progress` from one of Docker's pull events.
 fn note(told: &CreateImageInfo, progress: &PullProgress) {
     let (Some(layer), Some(status)) = (&told.id, &told.status) else { return };
     let detail = told.progress_detail.as_ref();
@@ -133,12 +136,12 @@ fn note(told: &CreateImageInfo, progress: &PullProgress) {
         }
         "Download complete" | "Verifying Checksum" => progress.downloaded(layer),
         "Pull complete" | "Already exists" => progress.done(layer),
-        // "Pulling from …" has the tag where the others have the layer.
+        // Ignore other statuses. In "Pulling from …" the id is a tag, not a layer.
         _ => {}
     }
 }
 
-/// Makes an image of the files in an archive.
+/// Creates an image from the files in a tar archive, with `program` as its entry point.
 pub(super) async fn import(
     client: &Client,
     reference: &str,
@@ -157,8 +160,8 @@ pub(super) async fn import(
     progress.try_for_each(|_| async { Ok(()) }).await.map_err(explain)
 }
 
-/// Removes an image; false when a container uses it. With its id an image would lose the names that others gave it: then it is
-/// theirs, and stays.
+/// Removes an image, or returns false if a container uses it. An image given by id is left in place if it still has
+/// tags, because removing it would delete tags that others created.
 pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Error> {
     if reference.starts_with(ID_PREFIX) {
         match client.inspect_image(reference).await {
@@ -175,7 +178,7 @@ pub(super) async fn remove(client: &Client, reference: &str) -> Result<bool, Err
     }
 }
 
-/// The registry that an image is in, as Docker finds it out.
+/// Returns the registry of an image reference, using Docker's rules.
 pub(super) fn registry(reference: &str) -> &str {
     match reference.split_once('/') {
         Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => first,

@@ -1,9 +1,9 @@
-//! A container's log in the files that Docker's `json-file` writes, for a reader who must keep up: asked for a log, Docker
-//! itself reads several times slower than it writes, and skips what was rotated away meanwhile without a word.
+//! Reads a container's log directly from the files of Docker's `json-file` driver. Docker's logs API reads several
+//! times slower than Docker writes, and silently skips files that are rotated away in the meantime.
 //!
-//! Docker writes to one file, and when it is full moves it aside, `LOG` to `LOG.1`, `LOG.1` to `LOG.2`, the last being
-//! removed. A file that is open stays readable whatever becomes of its name, so only whole files can be missed, and that
-//! is noticed.
+//! Docker writes to one file and rotates it when it is full: `LOG` becomes `LOG.1`, `LOG.1` becomes `LOG.2`, and the
+//! oldest is deleted. An open file stays readable after it is renamed or deleted, so only whole files can be missed,
+//! and the reader detects such a gap.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -22,35 +22,35 @@ use super::logs::unix_ns;
 use crate::runtime::LogRecord;
 use crate::runtime::size::bytes;
 
-/// What is read at a time.
+/// The number of bytes to read in one batch.
 const AT_A_TIME: usize = 256 << 10;
 
-/// A place in the log of one container.
+/// A reader of one container's log files that follows rotation.
 pub(super) struct LogFile {
     file: BufReader<File>,
     place: Arc<Place>,
-    /// A line of which the end is not written yet.
+    /// The current line, which Docker may not have finished writing.
     line: Vec<u8>,
     since_ns: i64,
-    /// Whether something is missing before what comes next.
+    /// Whether log data was lost before the next record.
     is_after_gap: bool,
 }
 
-/// Where a reader is.
+/// A reader's position in a container's log files.
 pub(super) struct Place {
     path: PathBuf,
-    /// The file that is read, by its inode, and how much of it was.
+    /// The inode of the file being read, and the number of bytes read from it.
     at: Mutex<(u64, u64)>,
 }
 
-/// What Docker keeps of a container's log at most; none when there is no bound.
+/// Returns the maximum number of bytes that Docker retains of a container's log, or `None` if there is no limit.
 pub(super) fn most_bytes(config: &HashMap<String, String>) -> Option<u64> {
     let size = config.get("max-size").and_then(|size| bytes(size))?;
     let files = config.get("max-file").map_or(Some(1), |files| files.parse::<u64>().ok())?;
     Some(u64::try_from(size).unwrap_or(u64::MAX).saturating_mul(files))
 }
 
-/// A line as Docker writes it.
+/// One line of a `json-file` log.
 #[derive(Deserialize)]
 struct Line<'a> {
     #[serde(borrow)]
@@ -64,7 +64,7 @@ struct Line<'a> {
 // === impl LogFile ===
 
 impl LogFile {
-    /// Opens the log where nothing is older than this moment.
+    /// Opens a log to read the records written at or after `since_ns`.
     pub(super) fn open(path: &Path, since_ns: i64) -> io::Result<Self> {
         let mut files = files(path)?;
         let is_older = |file: &(File, u64)| written_ns(&file.0).is_some_and(|at| at < since_ns);
@@ -81,12 +81,12 @@ impl LogFile {
         })
     }
 
-    /// Where this reader is, for whoever wants to know while it reads.
+    /// Returns a shared handle to this reader's position, which stays current as it reads.
     pub(super) fn place(&self) -> Arc<Place> {
         Arc::clone(&self.place)
     }
 
-    /// The next part of the log; nothing when all that is written was read.
+    /// Returns the next batch of records. An empty batch means that the reader has reached the end of the log.
     pub(super) fn read(&mut self) -> io::Result<Vec<LogRecord>> {
         let mut records = Vec::new();
         let mut bytes = 0;
@@ -105,11 +105,12 @@ impl LogFile {
         Ok(records)
     }
 
-    /// Goes on to the next file, if Docker has and this one is read.
+    /// Switches to the next file once Docker has rotated the log and the current file is fully read. Returns false if
+    /// there is no newer file.
     fn go_on(&mut self) -> io::Result<bool> {
         let newer = files_until(&self.place.path, self.place.at.lock().0)?;
         let Some((is_found, (file, inode))) = newer else { return Ok(false) };
-        // What was written before Docker let go of it.
+        // First read any data that Docker appended to this file before rotating it.
         if !self.file.fill_buf()?.is_empty() {
             return Ok(true);
         }
@@ -121,7 +122,7 @@ impl LogFile {
     }
 
     fn record(&mut self) -> Option<LogRecord> {
-        // What cannot be read was not written by Docker as it is now; the others can.
+        // Skip lines that are not in Docker's current format. The remaining lines are still usable.
         let line: Line<'_> = serde_json::from_slice(&self.line).ok()?;
         let at_ns = unix_ns(&line.time).unwrap_or_default();
         (at_ns >= self.since_ns).then(|| LogRecord {
@@ -133,12 +134,12 @@ impl LogFile {
     }
 }
 
-/// All files of a log, the newest first.
+/// Opens all files of a log and returns them with their inodes, newest first.
 fn files(path: &Path) -> io::Result<Vec<(File, u64)>> {
     let mut files: Vec<(File, u64)> = Vec::new();
     for number in 0.. {
         let Some(file) = open(path, number)? else { break };
-        // Moved aside while it was looked for.
+        // A file appears twice if Docker rotates the log during this scan.
         if files.iter().all(|known| known.1 != file.1) {
             files.push(file);
         }
@@ -149,7 +150,8 @@ fn files(path: &Path) -> io::Result<Vec<(File, u64)>> {
 // === impl Place ===
 
 impl Place {
-    /// How much is written after this place. All that is there if the file that was read is gone.
+    /// Returns the number of bytes written after this position. If the file being read was deleted, that is the size of
+    /// all remaining files.
     pub(super) fn unread(&self) -> io::Result<u64> {
         let (inode, read) = *self.at.lock();
         let mut unread = 0;
@@ -165,8 +167,9 @@ impl Place {
     }
 }
 
-/// The file after the one with this inode, and whether that one is still there; none when it is the newest. Looked for from the
-/// newest on: what is moved aside meanwhile is met twice and never missed.
+/// Returns the log file that follows the one with this inode, and whether the file with this inode still exists.
+/// Returns `None` if that file is the newest. The search starts at the newest file, so a concurrent rotation can repeat
+/// a file but never skip one.
 fn files_until(path: &Path, inode: u64) -> io::Result<Option<(bool, (File, u64))>> {
     let mut next = None;
     for number in 0.. {
@@ -206,7 +209,7 @@ mod tests {
 
     use super::*;
 
-    /// A log as Docker keeps it, of at most three files.
+    /// A fake `json-file` log that rotates through at most three files.
     struct Docker {
         dir: tempfile::TempDir,
     }

@@ -1,5 +1,5 @@
-//! Who this host is to registries: what `docker login` left in Docker's own configuration, or one of its credential helpers
-//! says, such as that of Amazon ECR.
+//! Finds the host's registry credentials: those that `docker login` stored in Docker's configuration, or those from a
+//! credential helper, such as Amazon ECR's.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 
-/// Where the `docker` command has its configuration.
+/// Returns the Docker CLI's configuration directory.
 pub(super) fn default_config() -> Option<PathBuf> {
     let home = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".docker"));
     std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home)
 }
 
-/// The credentials for a registry; none when the host has none.
+/// Returns the host's credentials for a registry, or `None` if it has none.
 pub(super) async fn find(config: Option<PathBuf>, registry: String) -> Option<DockerCredentials> {
     let path = config?.join("config.json");
-    // A helper is a program, which may ask somebody far away.
+    // This can block, because a credential helper is an external process that may make network calls.
     let read = tokio::task::spawn_blocking(move || read(&path, &registry)).await;
     read.ok().flatten()
 }
@@ -33,7 +33,7 @@ fn read(path: &Path, registry: &str) -> Option<DockerCredentials> {
             credentials.password = Some(password);
         }
         Err(CredentialRetrievalError::NoCredentialConfigured) => return None,
-        // What it printed may be a secret.
+        // Do not log the helper's stdout, which may contain a secret.
         Err(CredentialRetrievalError::HelperFailure { helper, stderr, .. }) => {
             tracing::warn!(registry, helper, error = stderr.trim(), "a Docker credential helper failed");
             return None;

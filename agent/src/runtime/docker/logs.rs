@@ -1,4 +1,4 @@
-//! A container's log as Docker kept it.
+//! Streams a container's log from Docker's API or from its log files.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use super::error::explain;
 use super::logfile::LogFile;
 use crate::runtime::{Error, LogOptions, LogRecord};
 
-/// How often a log is looked at whose end was read.
+/// How often to poll a log file for new data after reaching its end.
 const LOOK: Duration = Duration::from_millis(200);
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// The log of one container, line by line.
+/// Streams a container's log from Docker's API, line by line.
 pub(super) fn stream(
     client: &Client,
     runtime_id: &str,
@@ -39,14 +39,14 @@ pub(super) fn stream(
     };
     let lines = client.logs(runtime_id, Some(options));
     let records = lines.map(|line| line.map(record).map_err(explain));
-    // Docker cuts the moment to whole seconds.
+    // Docker's `since` has a resolution of one second, so filter by the exact time here.
     Box::pin(records.filter(move |record| {
         let is_wanted = record.as_ref().map_or(true, |record| record.at_ns >= since_ns);
         std::future::ready(is_wanted)
     }))
 }
 
-/// The log of one container from Docker's files, as they are written, until all was read after its end.
+/// Follows a container's log files. The stream ends once `ended` is cancelled and the whole log has been read.
 pub(super) fn follow(
     file: LogFile,
     ended: CancellationToken,
@@ -56,7 +56,7 @@ pub(super) fn follow(
         async move {
             let mut file = file?;
             loop {
-                // Asked before the look, so that what was written last is not missed.
+                // Check before reading, so that the container's last lines are not missed.
                 let has_ended = ended.is_cancelled();
                 let look = move || (file.read(), file);
                 let (read, back) = match tokio::task::spawn_blocking(look).await {
@@ -67,7 +67,7 @@ pub(super) fn follow(
                 match read {
                     Ok(records) if !records.is_empty() => return Some((Ok(records), Some(file))),
                     Ok(_) if has_ended => return None,
-                    // Cut short by the end of the container.
+                    // Wait for the next poll, or until the container exits.
                     Ok(_) => drop(tokio::time::timeout(LOOK, ended.cancelled()).await),
                     Err(error) => return Some((Err(Error::Unavailable(error.to_string())), None)),
                 }
@@ -87,7 +87,8 @@ fn record(line: LogOutput) -> LogRecord {
     LogRecord { is_stderr, at_ns, bytes, is_after_gap: false }
 }
 
-/// Docker writes the time before each line, and a space between them.
+/// Splits a log line into its time in Unix nanoseconds and its text. Docker prefixes each line with a timestamp and a
+/// space.
 fn split_time(line: Bytes) -> (i64, Bytes) {
     let space = line.iter().take(40).position(|byte| *byte == b' ');
     let time = space.and_then(|at| std::str::from_utf8(&line[..at]).ok()).and_then(unix_ns);

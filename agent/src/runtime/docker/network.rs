@@ -1,4 +1,4 @@
-//! Ports, both ways: what Docker shall publish, and where it did.
+//! Converts port mappings into Docker's port bindings, and Docker's published ports into ECS network bindings.
 
 use std::net::IpAddr;
 
@@ -10,24 +10,24 @@ use super::container::Ports;
 use super::ranges::Published;
 use crate::runtime::Launch;
 
-/// Docker's name of a network mode.
+/// Returns Docker's network mode for a launch.
 pub(super) fn mode(launch: &Launch) -> String {
     match (launch.network_mode, &launch.namespaces_of) {
         (ecs::NetworkMode::Awsvpc, Some(container)) => return format!("container:{container}"),
         (ecs::NetworkMode::Host, _) => "host",
-        // Of its own it has no network: better none than one that nobody meant.
+        // An `awsvpc` container with no namespace to join gets no network, which is safer than an unintended one.
         (ecs::NetworkMode::None | ecs::NetworkMode::Awsvpc, _) => "none",
         (ecs::NetworkMode::Bridge | ecs::NetworkMode::Unspecified, _) => "bridge",
     }
     .to_owned()
 }
 
-/// Ports the container listens on.
+/// Returns the container ports to expose, such as `80/tcp`.
 pub(super) fn exposed_ports(launch: &Launch, ranges: &[Published]) -> Vec<String> {
     published(launch).map(port_key).chain(of_ranges(ranges).map(|(key, _)| key)).collect()
 }
 
-/// Ports of the host that shall lead to it. An empty host port lets Docker choose one.
+/// Returns the host ports to bind to each container port. An empty host port lets Docker choose one.
 pub(super) fn port_bindings(launch: &Launch, ranges: &[Published]) -> Ports {
     let mut ports = Ports::new();
     let mut publish = |key: String, host_port: String| {
@@ -47,8 +47,8 @@ pub(super) fn port_bindings(launch: &Launch, ranges: &[Published]) -> Ports {
     ports
 }
 
-/// The ports that Docker published. The same port for IPv4 and IPv6 is one binding, as in ECS, and so are the ports of a
-/// range.
+/// Returns the ports that Docker published. As in ECS, a port's IPv4 and IPv6 bindings are merged into one, and so are
+/// all ports of a range.
 pub(super) fn bindings(settings: Option<NetworkSettings>, ranges: &[Published]) -> Vec<ecs::NetworkBinding> {
     let ports = settings.and_then(|settings| settings.ports).unwrap_or_default();
     let mut bindings: Vec<_> = ports
@@ -68,7 +68,7 @@ pub(super) fn bindings(settings: Option<NetworkSettings>, ranges: &[Published]) 
     bindings
 }
 
-/// Puts one binding in the place of those of a range.
+/// Replaces the per-port bindings of a range with a single binding.
 fn fold(bindings: &mut Vec<ecs::NetworkBinding>, range: Published) {
     let is_of_range = |binding: &mut ecs::NetworkBinding| {
         let inside = binding.container_port.and_then(|port| u16::try_from(port).ok());
@@ -88,7 +88,7 @@ fn of_ranges(ranges: &[Published]) -> impl Iterator<Item = (String, u16)> + '_ {
 
 fn published(launch: &Launch) -> impl Iterator<Item = &ecs::PortMapping> {
     let publishes = launch.network_mode == ecs::NetworkMode::Bridge;
-    // Ranges are chosen apart from these.
+    // Host ports for port ranges are allocated separately.
     let single = |mapping: &&ecs::PortMapping| mapping.container_port_range.is_none();
     launch.definition.port_mappings.iter().filter(move |mapping| publishes && single(mapping))
 }

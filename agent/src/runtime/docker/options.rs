@@ -1,4 +1,4 @@
-//! Applies a container's `dockerOptions` on top of what its ECS members produce.
+//! Applies a container's `dockerOptions` on top of the settings from its standard ECS fields.
 
 use berth_proto::ecs::v1 as ecs;
 use bollard::Docker as Client;
@@ -25,7 +25,8 @@ pub(super) fn apply(launch: &Launch, body: &mut ContainerCreateBody) {
         });
     }
     apply_host(options, body.host_config.get_or_insert_default());
-    // In awsvpc mode the pause container has them, and Docker rejects them on the containers that join its network.
+    // In awsvpc mode the hostname and DNS settings belong to the pause container. Docker rejects them on containers
+    // that join its network.
     if let Some(names) = options.names.as_ref().filter(|_| launch.network_mode != ecs::NetworkMode::Awsvpc) {
         apply_names(names, body);
     }

@@ -1,22 +1,23 @@
-//! What a health check runs: ECS's `command` as Docker's `test`.
+//! Converts the `command` of an ECS health check into Docker's `test`.
 //!
-//! Both want a list that begins with how to run the rest. People also write only the rest, or all of it in one text.
+//! Both expect a list that starts with `CMD`, `CMD-SHELL` or `NONE`. Users also omit that keyword, or write everything
+//! in one string, so those forms are accepted too.
 
-/// How Docker runs what follows: as a program, by the image's shell, or not at all.
+/// The keywords that start a health check: run it directly, run it with the image's shell, or disable it.
 const PROGRAM: &str = "CMD";
 const SHELL: &str = "CMD-SHELL";
 const NOTHING: &str = "NONE";
-/// With one of these in it, a line is one for a shell.
+/// A command that contains any of these characters needs a shell.
 const OF_A_SHELL: &[char] =
     &['|', '&', ';', '<', '>', '(', ')', '$', '`', '"', '\'', '*', '?', '~', '\\', ' ', '\t', '\n'];
 
-/// What Docker is to run for a command of a health check.
+/// Converts a health check command into Docker's `test` list.
 pub(super) fn test(command: &[String]) -> Vec<String> {
     let Some((first, rest)) = command.split_first() else { return vec![NOTHING.to_owned()] };
     if let Some(kind) = kind(first) {
         return std::iter::once(kind.to_owned()).chain(rest.iter().cloned()).collect();
     }
-    // `CMD-SHELL, curl localhost || exit 1`
+    // The keyword and the command may be one string, such as `CMD-SHELL, curl localhost || exit 1`.
     if let (Some((kind, line)), []) = (in_one(first), rest) {
         return match kind {
             PROGRAM => kind_and(PROGRAM, line.split([',', ' ']).filter(|word| !word.is_empty())),

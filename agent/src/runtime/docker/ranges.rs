@@ -1,9 +1,9 @@
-//! Host ports for the port ranges of containers: as many in a row as the container has, free on this host.
+//! Allocates contiguous free host ports for the port ranges of containers.
 //!
-//! A range is chosen when its container is created, and written into the container's labels, which are the only durable
-//! record of it. Until Docker holds the ports, which it does when the container starts, the range is promised in memory, so
-//! that containers which are created together have different ones. Whatever else takes a port meanwhile makes the start fail
-//! with [`Error::PortTaken`]; then the container is made anew with other ports.
+//! A range is chosen when its container is created. It is written into the container's labels, which are its only
+//! durable record. Docker binds the ports only when the container starts. Until then the range is reserved in memory,
+//! so that containers created concurrently get different ranges. If another process takes one of the ports first, the
+//! start fails with [`Error::PortTaken`], and the container is recreated with other ports.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 
 use crate::runtime::{Error, Launch};
 
-/// Where the kernel's own range of dynamic ports stands.
+/// The file that holds the kernel's range of dynamic (ephemeral) ports.
 const DYNAMIC_PORTS: &str = "/proc/sys/net/ipv4/ip_local_port_range";
-/// What ECS and Docker assume where it does not.
+/// The dynamic port range that ECS and Docker assume if the kernel's cannot be read.
 const FALLBACK: (u16, u16) = (49_153, 65_535);
 
-/// A range of a container and that of the host which leads to it, of the same length.
+/// A container port range and the host port range of the same length that maps to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Published {
     pub(super) inside: PortRange,
@@ -31,7 +31,7 @@ pub(super) struct Published {
     pub(super) udp: bool,
 }
 
-/// Which ranges are promised, and where the search goes on.
+/// The allocator of host port ranges. It tracks reservations and where the next search starts.
 #[derive(Default)]
 pub(super) struct Ranges {
     state: Mutex<State>,
@@ -39,35 +39,35 @@ pub(super) struct Ranges {
 
 #[derive(Default)]
 struct State {
-    /// By the container's id or, until it has one, by its name.
+    /// The reserved ranges, by container id, or by container name until the container has an id.
     promised: BTreeMap<String, Vec<Published>>,
-    /// The port after the range that was chosen last: what was given back a moment ago is not given out at once.
+    /// The port after the last chosen range. Searching from here avoids reusing ports that were just released.
     next: u16,
 }
 
-/// Ranges that are promised to a container which is being made; given up with this.
+/// A reservation of host port ranges for a container that is being created. Dropping it releases the ranges.
 pub(super) struct Promise {
     ranges: Arc<Ranges>,
     key: String,
     pub(super) published: Vec<Published>,
 }
 
-/// Where ports may be chosen, and which of them are not to be.
+/// The constraints on which host ports may be chosen.
 pub(super) struct Choice<'a> {
-    /// Dynamic ports of the host.
+    /// The first and last port of the host's dynamic port range.
     pub(super) dynamic: (u16, u16),
-    /// What others have or may get.
+    /// The ports that are in use or reserved elsewhere.
     pub(super) taken: &'a Requirements,
-    /// Whether nobody on the host listens there.
+    /// Takes whether the protocol is UDP and a port, and returns true if no process on the host listens there.
     pub(super) is_free: &'a dyn Fn(bool, u16) -> bool,
 }
 
-/// Whether a launch has port ranges that the host publishes.
+/// Returns whether a launch needs host port ranges: it uses bridge mode and maps a port range.
 pub(super) fn are_needed(launch: &Launch) -> bool {
     launch.network_mode == ecs::NetworkMode::Bridge && wanted(launch).next().is_some()
 }
 
-/// The ports that are given to whoever does not ask for one by number.
+/// Returns the first and last port of the host's dynamic (ephemeral) port range.
 pub(super) fn dynamic() -> (u16, u16) {
     let text = std::fs::read_to_string(DYNAMIC_PORTS).unwrap_or_default();
     let mut ports = text.split_whitespace().map(str::parse);
@@ -77,14 +77,14 @@ pub(super) fn dynamic() -> (u16, u16) {
     }
 }
 
-/// Whether the port can be had on every address of this host.
+/// Returns whether the port can be bound on all addresses of this host.
 pub(super) fn is_free(udp: bool, port: u16) -> bool {
-    // Such a socket is for both address families.
+    // A socket on the IPv6 wildcard address covers IPv4 too.
     let address = (Ipv6Addr::UNSPECIFIED, port);
     let bound = if udp { UdpSocket::bind(address).map(drop) } else { TcpListener::bind(address).map(drop) };
     let bound = match bound {
         Err(error) if error.kind() != ErrorKind::AddrInUse => {
-            // A host without IPv6.
+            // Fall back to IPv4 on a host without IPv6.
             let address = ("0.0.0.0", port);
             if udp { UdpSocket::bind(address).map(drop) } else { TcpListener::bind(address).map(drop) }
         }
@@ -103,10 +103,10 @@ fn wanted(launch: &Launch) -> impl Iterator<Item = (PortRange, bool)> + '_ {
 // === impl Ranges ===
 
 impl Ranges {
-    /// Chooses a range of the host for each of the launch, and promises them to it.
+    /// Chooses and reserves a host port range for each container port range of the launch.
     pub(super) fn choose(self: &Arc<Self>, launch: &Launch, choice: &Choice<'_>) -> Result<Promise, Error> {
         let mut state = self.state.lock();
-        // An attempt that was given up may have left some.
+        // An abandoned attempt may have left a reservation.
         state.promised.remove(&launch.name);
         let mut published = Vec::new();
         for (inside, udp) in wanted(launch) {
@@ -120,7 +120,7 @@ impl Ranges {
         Ok(Promise { ranges: self.clone(), key: launch.name.clone(), published })
     }
 
-    /// Docker has the ports of this container, or nobody wants them any more.
+    /// Releases a container's reservation, once Docker has bound the ports or they are not needed.
     pub(super) fn release(&self, runtime_id: &str) {
         self.state.lock().promised.remove(runtime_id);
     }
@@ -157,7 +157,7 @@ impl State {
     }
 }
 
-/// The first range with this many further ports of which all are free.
+/// Returns the first range of `further + 1` consecutive free ports between `first` and `last`.
 fn in_a_row((first, last): (u16, u16), further: u16, is_free: impl Fn(u16) -> bool) -> Option<PortRange> {
     let mut start = first;
     loop {
@@ -172,14 +172,14 @@ fn in_a_row((first, last): (u16, u16), further: u16, is_free: impl Fn(u16) -> bo
 // === impl Promise ===
 
 impl Promise {
-    /// The container exists: the ranges are promised to it until it has started or is gone.
+    /// Transfers the reservation to the created container, which holds it until it starts or is removed.
     pub(super) fn keep_for(mut self, runtime_id: &str) {
         let mut state = self.ranges.state.lock();
         if let Some(published) = state.promised.remove(&self.key) {
             state.promised.insert(runtime_id.to_owned(), published);
         }
         drop(state);
-        // Nothing stands under it any more.
+        // Clear the key, so that `drop` releases nothing.
         self.key = String::new();
     }
 }
@@ -193,7 +193,7 @@ impl Drop for Promise {
 // === impl Published ===
 
 impl Published {
-    /// As they stand in a label: `8000-8010:49200-49210/tcp`, with commas between.
+    /// Formats ranges as a comma-separated label value, with entries such as `8000-8010:49200-49210/tcp`.
     pub(super) fn to_label(ranges: &[Self]) -> String {
         let text = |range: &Self| {
             format!("{}:{}/{}", range.inside, range.host, if range.udp { "udp" } else { "tcp" })
@@ -201,7 +201,7 @@ impl Published {
         ranges.iter().map(text).collect::<Vec<_>>().join(",")
     }
 
-    /// The ranges that a label tells of.
+    /// Parses the ranges in a label value, and skips invalid entries.
     pub(super) fn of_label(text: &str) -> Vec<Self> {
         let parse = |text: &str| {
             let (ports, protocol) = text.split_once('/')?;
@@ -212,17 +212,16 @@ impl Published {
         text.split(',').filter_map(parse).collect()
     }
 
-    /// Every port of the container and that of the host which leads to it.
+    /// Returns the (container port, host port) pairs of the range.
     pub(super) fn pairs(self) -> impl Iterator<Item = (u16, u16)> {
         self.inside.ports().zip(self.host.ports())
     }
 
-    /// The protocol as Docker writes it.
     pub(super) fn protocol(self) -> ecs::TransportProtocol {
         if self.udp { ecs::TransportProtocol::Udp } else { ecs::TransportProtocol::Tcp }
     }
 
-    /// What is told of it once Docker publishes it at this address.
+    /// Returns the ECS network binding of this range when it is published on `bind_ip`.
     pub(super) fn binding(self, bind_ip: String) -> ecs::NetworkBinding {
         ecs::NetworkBinding {
             bind_ip: Some(bind_ip),
@@ -233,7 +232,7 @@ impl Published {
         }
     }
 
-    /// As Docker names a port.
+    /// Returns Docker's key for a container port, such as `80/tcp`.
     pub(super) fn key(self, port: u16) -> String {
         format!("{port}/{}", self.protocol().aws_name())
     }

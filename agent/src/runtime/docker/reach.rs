@@ -1,4 +1,4 @@
-//! Reaching into containers of Docker.
+//! Implements exec and file copying for Docker containers.
 
 use async_trait::async_trait;
 

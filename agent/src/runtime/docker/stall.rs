@@ -1,4 +1,4 @@
-//! Tracks calls to Docker, to notice an engine that lists containers but cannot start or stop them.
+//! Tracks calls to Docker, to detect a daemon that lists containers but cannot start or stop them.
 
 use std::time::Duration;
 
@@ -7,28 +7,28 @@ use tokio::time::Instant;
 
 use crate::limits::RUNTIME_STALL;
 
-/// The calls in flight.
+/// The calls to Docker that are in flight.
 #[derive(Default)]
 pub(super) struct Calls {
-    /// When each becomes overdue.
+    /// The time at which each call becomes overdue.
     deadlines: Mutex<Vec<Instant>>,
     last_start: Mutex<Option<Instant>>,
 }
 
-/// A call is in flight until this is dropped.
+/// A guard that marks a call as in flight until it is dropped.
 pub(super) struct Call<'a>(&'a Calls, Instant);
 
 // === impl Calls ===
 
 impl Calls {
-    /// Registers a call that may take `expected` on an idle engine.
+    /// Registers a call that may take `expected` when Docker is idle.
     pub(super) fn begin(&self, expected: Duration) -> Call<'_> {
         let deadline = Instant::now() + expected + RUNTIME_STALL;
         self.deadlines.lock().push(deadline);
         Call(self, deadline)
     }
 
-    /// A container has started, so the engine makes progress.
+    /// Records that a container has started, which shows that Docker is making progress.
     pub(super) fn note_start(&self) {
         *self.last_start.lock() = Some(Instant::now());
     }

@@ -1,4 +1,4 @@
-//! Docker's view of a container as the agent's.
+//! Converts Docker's container state into the agent's types.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::network;
 use super::ranges::Published;
 use crate::runtime::{Container, Listed, Status, label};
 
-/// A container that was inspected.
+/// Converts Docker's inspect response into a [`Container`].
 pub(super) fn container(found: ContainerInspectResponse) -> Container {
     let state = found.state.unwrap_or_default();
     let status = match state.status {
@@ -38,7 +38,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Container {
     }
 }
 
-/// A container in a list.
+/// Converts an entry of Docker's container list.
 pub(super) fn listed(found: ContainerSummary) -> Option<Listed> {
     let status = match found.state? {
         ContainerSummaryStateEnum::CREATED => Status::Created,
@@ -58,7 +58,7 @@ pub(super) fn listed(found: ContainerSummary) -> Option<Listed> {
     })
 }
 
-/// Milliseconds since 1970 of a time as Docker writes it; none for its zero, the year 1.
+/// Parses a Docker timestamp into Unix milliseconds. Returns `None` for Docker's zero time, the year 1.
 pub(super) fn unix_ms(text: &str) -> Option<i64> {
     let time: prost_types::Timestamp = text.parse().ok()?;
     (time.seconds > 0)

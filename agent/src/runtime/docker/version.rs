@@ -1,11 +1,11 @@
-//! The version of its API that Docker is asked in. The client library agrees on one and then leaves it out of what it asks, so
-//! that each engine would answer as it likes best.
+//! Pins the Docker API version. The client library negotiates a version but omits it from requests, so each Docker
+//! daemon would otherwise respond in its own default version.
 
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use bollard::{BollardRequest, ClientVersion, Docker};
 
-/// The same client, which says in every request the version that was agreed on.
+/// Returns a client that puts the negotiated API version into every request path.
 pub(super) fn pin(client: Docker) -> Docker {
     let version = client.client_version();
     client.with_request_modifier(move |mut request: BollardRequest| {

@@ -1,4 +1,4 @@
-//! Volumes.
+//! Creates, lists and removes Docker volumes.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,10 +9,11 @@ use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 use super::error::{explain, is_status};
 use crate::runtime::{Error, Volume, label};
 
-/// What Docker keeps a volume in when nothing else is asked for.
+/// Docker's default volume driver.
 const DRIVER: &str = "local";
 
-/// Makes a volume, or sees that it is there. Docker takes the same request twice.
+/// Creates a volume, which is idempotent in Docker. With `must_exist`, only checks that the volume exists and has the
+/// right driver.
 pub(super) async fn create(client: &Client, volume: &Volume) -> Result<(), Error> {
     let driver = if volume.driver.is_empty() { DRIVER } else { &volume.driver };
     if volume.must_exist {
@@ -50,7 +51,7 @@ pub(super) async fn exists(client: &Client, name: &str) -> Result<bool, Error> {
     }
 }
 
-/// Volumes with these labels that belong to a task: by their names, the ids of the tasks.
+/// Returns the task id of each task-scoped volume that matches the filters, by volume name.
 pub(super) async fn of_tasks(
     client: &Client,
     filters: HashMap<String, Vec<String>>,

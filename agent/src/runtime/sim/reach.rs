@@ -1,4 +1,4 @@
-//! What is simulated has nothing inside.
+//! Rejects exec and file operations, because simulated containers have no processes or files.
 
 use async_trait::async_trait;
 

@@ -1,58 +1,59 @@
-//! What a simulated container does, written in the name of its image.
+//! Parses the behaviour of a simulated container from its image name.
 //!
-//! `sim/` and then, separated by slashes:
+//! The name is `sim/` followed by these parts, separated by slashes:
 //!
 //! | Part | The container |
 //! |---|---|
 //! | `exit:N` | exits with N as soon as it has started |
 //! | `exit-after:5s` | exits with 0 after that time |
 //! | `crash-after:5s` | exits with 1 after that time |
-//! | `oom-after:5s` | is killed for its memory after that time |
+//! | `oom-after:5s` | is OOM-killed after that time |
 //! | `pull:3s` | takes that long to pull |
 //! | `pull-fail`, `create-fail`, `start-fail` | cannot be pulled, created, started |
-//! | `ports-taken:N` | finds its ports taken the first N times that one of its name is started |
-//! | `stop:3s` | takes that long to end when it is asked to |
+//! | `ports-taken:N` | fails with a port conflict on the first N starts under its name |
+//! | `stop:3s` | takes that long to exit when it is stopped |
 //! | `ignore-term` | has to be killed |
-//! | `cpu:50` | uses half of a core, and sends and reads a little |
-//! | `healthy-after:3s`, `unhealthy-after:3s` | says so, when it has a health check; healthy at once otherwise |
+//! | `cpu:50` | uses half of a core, and has a little network traffic |
+//! | `healthy-after:3s`, `unhealthy-after:3s` | reports that status then, if it has a health check (default: healthy at once) |
 //!
-//! Any other image, and any other part, runs until it is stopped, and ends at once then.
+//! Other parts are ignored. By default, and for any other image, a container runs until it is stopped and then exits
+//! immediately.
 
 use std::time::Duration;
 
 use berth_model::ecs::task::step::Health;
 
-/// The behaviour of one image.
+/// The simulated behaviour of an image's containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// How long a pull takes.
+    /// How long the simulated image pull takes.
     pub pull_latency: Duration,
-    /// It is in no registry.
+    /// Whether pulling the image fails.
     pub pull_fails: bool,
-    /// It cannot be created.
+    /// Whether creating the container fails.
     pub create_fails: bool,
-    /// It cannot be started.
+    /// Whether starting the container fails.
     pub start_fails: bool,
-    /// How often its ports are taken when it is to start.
+    /// How many start attempts fail with a port conflict.
     pub ports_taken: u32,
-    /// When it ends of its own accord, and with what.
+    /// The run time after which the container exits by itself, and its exit code.
     pub exit: Option<(Duration, i32)>,
-    /// It ends because it used too much memory.
+    /// Whether the scripted exit is an OOM kill.
     pub out_of_memory: bool,
-    /// How long it takes to end when asked to; none: it never does.
+    /// How long the container takes to exit when it is stopped. `None` means that it has to be killed.
     pub stop_latency: Option<Duration>,
-    /// What it uses of a core, in percent.
+    /// The CPU usage, in percent of one core.
     pub cpu_percent: u32,
-    /// What its health check says.
+    /// The status that the health check reports.
     pub health: Health,
-    /// When its health check says so.
+    /// How long after the container's start the health check reports its status.
     pub health_latency: Duration,
 }
 
 // === impl Script ===
 
 impl Script {
-    /// The behaviour of the image with this name.
+    /// Parses the script in an image name.
     #[must_use]
     pub fn of(image: &str) -> Self {
         let mut script = Self::default();

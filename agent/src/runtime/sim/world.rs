@@ -1,4 +1,4 @@
-//! The containers of a simulated runtime, and what is to happen to them.
+//! The state of a simulated runtime: its containers and their scheduled events.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::script::Script;
 use crate::runtime::{Container, Error, Event, Launch, Status, label};
 
-/// Labels worth their memory: an agent knows its containers by them.
+/// The labels by which the agent identifies its containers. Other labels are dropped to save memory.
 const KEPT_LABELS: [&str; 10] = [
     label::VOLUMES,
     label::CLUSTER,
@@ -27,7 +27,7 @@ const KEPT_LABELS: [&str; 10] = [
     label::PAUSE,
     label::SANDBOX,
 ];
-/// Where simulated dynamic ports begin, as on a Linux host.
+/// The first simulated dynamic port, as on a Linux host.
 const FIRST_DYNAMIC_PORT: i32 = 49_153;
 const DYNAMIC_PORTS: i32 = 16_000;
 
@@ -41,13 +41,13 @@ pub(super) struct World {
 pub(super) struct State {
     pub(super) containers: HashMap<String, Simulated>,
     pub(super) names: HashMap<String, String>,
-    /// Volumes of tasks by their names, with the ids of the tasks.
+    /// The task id of each task-scoped volume, by volume name.
     pub(super) volumes: BTreeMap<String, String>,
-    /// By moment, then by the order in which they were scheduled.
+    /// The scheduled events, ordered by due time and then by insertion order.
     schedule: BTreeMap<(Instant, u64), Happening>,
     scheduled: u64,
     next_port: i32,
-    /// How often the start of a container of this name was refused for its ports.
+    /// The number of starts that failed with a port conflict, by container name.
     refused: BTreeMap<Box<str>, u32>,
     pub(super) is_down: bool,
     pub(super) launches: u64,
@@ -60,7 +60,7 @@ pub(super) struct Simulated {
     has_health_check: bool,
     ports: Box<[ecs::NetworkBinding]>,
     pub(super) status: Status,
-    /// Tells one run from the next: what was scheduled for an earlier one is void.
+    /// Incremented at each start, so that events scheduled for an earlier run are ignored.
     pub(super) run: u32,
     exit_code: Option<i32>,
     out_of_memory: bool,
@@ -84,7 +84,7 @@ enum Kind {
         out_of_memory: bool,
     },
     Health(Health),
-    /// Told already by a state change; only the event is due.
+    /// The container is already marked as exited, and only its exit event remains to be delivered.
     Announce {
         code: i32,
     },
@@ -105,7 +105,7 @@ impl World {
             };
             match due {
                 Some(due) => {
-                    // Either may be dropped half-way: what is due stays in the list.
+                    // Both branches are cancel-safe: scheduled events stay in the list.
                     tokio::select! {
                         () = tokio::time::sleep_until(due) => {}
                         () = changed => {}
@@ -157,7 +157,7 @@ impl State {
         let further = inside.map_or(0, |range| i32::from(range.further()));
         let host_port = match mapping.host_port() {
             0 => {
-                // Not past the last port there is.
+                // Wrap around at the end of the dynamic port range.
                 let next = self.next_port + 1;
                 let next = if next + further < DYNAMIC_PORTS { next } else { 0 };
                 self.next_port = next + further;
@@ -235,7 +235,7 @@ impl State {
         true
     }
 
-    /// The event that is due, or when the next one is.
+    /// Takes the next event that is due. Otherwise returns the time of the next scheduled event, if any, as the error.
     fn due(&mut self, now_ms: i64) -> Result<Event, Option<Instant>> {
         loop {
             let Some(entry) = self.schedule.first_entry() else { return Err(None) };
@@ -278,7 +278,8 @@ impl Simulated {
         self.labels.iter().map(|(key, value)| ((*key).to_owned(), value.to_string())).collect()
     }
 
-    /// What it has used, as Docker tells it; nothing of one whose image says nothing of that.
+    /// Returns resource usage in Docker's format, or `None` unless the container is running and its script has a `cpu`
+    /// part.
     pub(super) fn stats(&self, now_ms: i64) -> Option<serde_json::Value> {
         let ran_ms = u64::try_from(now_ms - self.started_at_ms?).ok()?;
         let is_told = self.script.cpu_percent > 0 && self.finished_at_ms.is_none();

@@ -1,4 +1,4 @@
-//! What a container is told of the endpoint that it may ask, and of where it runs.
+//! Sets the environment variables that give a container its task endpoint, region and execution environment.
 
 use super::{Context, Surroundings, pair};
 use crate::runtime::Launch;

@@ -1,4 +1,4 @@
-//! The router of a task's logs, and the containers whose logs go through it.
+//! Configures a task's FireLens log router and the containers that send their logs to it.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -7,22 +7,22 @@ use crate::firelens::{self, About, Reach};
 use crate::runtime::Launch;
 use crate::task::Task;
 
-/// What is made for the router before it is.
+/// The inputs that must be prepared before a FireLens log router's container is created.
 pub struct Router {
-    /// Its configuration.
+    /// The contents of the router's generated configuration file.
     pub configuration: String,
-    /// Where it looks for that.
+    /// The path of the generated configuration file in the router's container.
     pub path: &'static str,
-    /// Where it looks for its configuration file from S3, if it has one.
+    /// The path in the router's container of its configuration file from S3, if it has one.
     pub external_path: Option<&'static str>,
-    /// Containers whose logs have secret options, by their positions.
+    /// The index and name of each container whose log configuration has secret options.
     pub secrets_of: Vec<(usize, String)>,
 }
 
-/// The folder of the router's socket, among the files of the task.
+/// The directory of the log router's socket, within the task's files.
 pub const SOCKET_FOLDER: &str = "firelens";
 
-/// What the container at this position needs if it is the router.
+/// Returns the log router's inputs if the container at index `at` is the task's router.
 #[must_use]
 pub fn of_router(task: &Task, at: usize) -> Option<Router> {
     let desired = task.desired();
@@ -68,7 +68,8 @@ pub(super) fn add(context: &Context<'_>, surroundings: &Surroundings<'_>, launch
     if router.name() == context.container.name() {
         return;
     }
-    // Only for whoever waits for the router it is certain to be there, and nobody can have a link to what is not.
+    // Docker can only link to a container that exists, and the router is certain to exist only for containers that
+    // depend on it.
     let order = definition.position(context.container.name()).and_then(|at| definition.order.get(at));
     let waits = order.is_some_and(|container| container.depends_on.iter().any(|edge| edge.on == on));
     let host = match reach(launch.network_mode) {

@@ -1,8 +1,7 @@
-//! The image of a container: pulled as the agent's pull behaviour wants it, once at a time.
+//! Pulls container images according to the agent's pull behaviour.
 //!
-//! What holds true: one pull of an image at a time, which everybody who wants it waits for, and a bound on pulls in
-//! all. With the default behaviour an image that cannot be pulled and is on the host is used as it is, so locally
-//! built images need no registry.
+//! Concurrent requests for an image share one pull, and the total number of pulls is limited. With the default
+//! behaviour, the host's copy is used if the pull fails, so locally built images need no registry.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -25,13 +24,13 @@ use crate::runtime::{Error, Image, Runtime, image_name};
 
 mod builtin;
 
-/// How long an image that could not be pulled is used from the host without asking again: a burst of tasks does
-/// not wait for the registry once a task.
+/// How long after a failed pull the host's copy of an image is used without another attempt. This stops each task in a
+/// burst from waiting for the registry.
 const FAILURE_MEMORY: Duration = Duration::from_secs(60);
-/// How far the time of an image's last use may lag behind: far less than the least age at which one is removed.
+/// How stale an image's recorded last-use time may be. This is far below the minimum age at which images are removed.
 const USE_RESOLUTION_MS: i64 = 60 * 1_000;
 
-/// When an image is pulled: the ECS agent's `ECS_IMAGE_PULL_BEHAVIOR`.
+/// The policy for when to pull an image, like the ECS agent's `ECS_IMAGE_PULL_BEHAVIOR`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum,
 )]
@@ -48,10 +47,11 @@ pub enum PullBehavior {
     PreferCached,
 }
 
-/// Weak, so that a pull ends and returns its permit when nobody waits for it any more.
+/// A shared pull. The reference is weak, so that the pull is cancelled and releases its permit when no caller waits for
+/// it.
 type Pull = WeakShared<BoxFuture<'static, Result<Image, Error>>>;
 
-/// Brings images to the host.
+/// Pulls images to the host, and tracks which images this agent pulled.
 pub struct Images {
     behavior: PullBehavior,
     runtime: Arc<dyn Runtime>,
@@ -62,10 +62,10 @@ pub struct Images {
     state: Mutex<State>,
 }
 
-/// Pulls of one reference are shared if this is equal.
+/// The source of a pull. Concurrent pulls of one reference are shared only if their origins are equal.
 #[derive(PartialEq)]
 enum Origin {
-    /// Another registry, with these credentials.
+    /// An external registry, with these credentials.
     External(Option<RegistryCredentials>),
     /// The built-in registry, which resolved the reference to this digest.
     Builtin(String),
@@ -83,7 +83,7 @@ struct UnderWay {
 struct State {
     under_way: Vec<UnderWay>,
     failures: HashMap<String, Instant>,
-    /// Pulled since this agent started, whoever brought the image to the host first.
+    /// The references pulled since this agent started, including images that were already on the host.
     fresh: BTreeSet<String>,
     pulled: BTreeMap<String, PulledImage>,
 }
@@ -91,7 +91,7 @@ struct State {
 // === impl Images ===
 
 impl Images {
-    /// Images as an agent with this ledger left them.
+    /// Creates the image puller. `pulled` lists the images that the ledger records from earlier runs.
     #[must_use]
     pub fn new(
         behavior: PullBehavior,
@@ -115,7 +115,8 @@ impl Images {
         })
     }
 
-    /// The image, pulled if it has to be, with these credentials. Who has others pulls by itself.
+    /// Returns the image, pulling it with these credentials if necessary. Callers with different credentials do not
+    /// share a pull.
     pub async fn ensure(
         self: &Arc<Self>,
         reference: &str,
@@ -125,7 +126,7 @@ impl Images {
         self.share(reference, Origin::External(credentials.cloned()), get).await
     }
 
-    /// Waits for an equal pull that is under way, or for the one that `begin` returns.
+    /// Waits for an in-progress pull with the same reference and origin, or else for the pull that `begin` returns.
     async fn share<F>(
         &self,
         reference: &str,
@@ -177,7 +178,7 @@ impl Images {
         self.ensure(reference, credentials).await
     }
 
-    /// Since when an image is being brought to the host, and how far that is.
+    /// Returns the start time in Unix milliseconds and the progress of an image's current pull, if any.
     #[must_use]
     pub fn progress(&self, reference: &str) -> Option<(i64, Progress)> {
         let state = self.state.lock();
@@ -186,7 +187,7 @@ impl Images {
         Some((under_way.since_ms, under_way.progress.told()))
     }
 
-    /// Brings images that the host does not have, one after the other; what fails is tried again when a task wants it.
+    /// Prefetches the images that the host lacks, one at a time. A failed pull is retried when a task needs the image.
     pub async fn fetch_ahead(self: &Arc<Self>, wanted: &Prefetch) {
         for reference in wanted.builtin_images.iter().chain(&wanted.images).take(limits::PREFETCHED_IMAGES) {
             let is_builtin = wanted.builtin_images.contains(reference);
@@ -210,7 +211,7 @@ impl Images {
         }
     }
 
-    /// Images that this agent pulled, the one that was used least recently first.
+    /// Returns the images that this agent pulled, least recently used first.
     #[must_use]
     pub fn pulled(&self) -> Vec<PulledImage> {
         let mut pulled: Vec<_> = self.state.lock().pulled.values().cloned().collect();
@@ -224,7 +225,7 @@ impl Images {
         self.ledger.forget_image(reference).await
     }
 
-    /// As if this agent had pulled it then.
+    /// Records an image as if this agent had pulled it at `at_ms`.
     #[cfg(test)]
     pub(crate) fn adopt_for_test(&self, reference: &str, at_ms: i64) {
         let image = PulledImage { reference: reference.to_owned(), pulled_at_ms: at_ms, used_at_ms: at_ms };
@@ -243,20 +244,21 @@ impl Images {
             cached => self.pull(&reference, credentials.as_ref(), cached, &progress).await?,
         };
         self.note_use(&reference).await;
-        // It may be known without a name: see `note_pull`.
+        // The image may be tracked by its id instead of its name: see `note_pull`.
         self.note_use(&image.id).await;
         Ok(image)
     }
 
-    /// The host's copy. An image of the built-in registry is not found by its ID, which would bypass its authorisation.
+    /// Returns the host's copy of an image. An image of the built-in registry cannot be looked up by its ID, because
+    /// that would bypass its authorisation.
     async fn cached(&self, reference: &str) -> Result<Option<Image>, Error> {
         let image = self.runtime.image(reference).await?;
         Ok(image.filter(|image| !(image.is_builtin && image_name::matches_id(reference, &image.id))))
     }
 
-    /// Whether the image that the host has is good without asking the registry.
+    /// Returns whether the host's copy of an image may be used without contacting the registry.
     fn may_use(&self, reference: &str) -> bool {
-        // A digest names the content itself.
+        // A digest identifies the content, so the host's copy cannot be stale.
         if reference.contains("@sha256:") && self.behavior != PullBehavior::Always {
             return true;
         }
@@ -306,8 +308,9 @@ impl Images {
         Ok(cached)
     }
 
-    /// An image that was on the host before is somebody's, and is never cleaned up. One that this agent brought and whose name
-    /// means another now is known by its id, or it would stay for ever.
+    /// Records a pull for later image cleanup. An image that was already on the host is not the agent's, and is never
+    /// cleaned up. If a tag that this agent pulled has moved, the old image is tracked by its id, or it would never be
+    /// removed.
     async fn note_pull(&self, reference: &str, before: Option<&Image>, after: &Image) {
         let now = self.clock.unix_ms();
         let image = {
@@ -348,7 +351,7 @@ impl Images {
     async fn record(&self, image: PulledImage) {
         let reference = image.reference.clone();
         if let Err(error) = self.ledger.record_image(image).await {
-            // It is not lost, only never cleaned up after a restart.
+            // The image is still usable, but will not be cleaned up if the agent restarts.
             tracing::warn!(image = reference, error = %berth_process::telemetry::chain(&error), "cannot record an image");
         }
     }

@@ -1,4 +1,5 @@
-//! Containers that log to `awslogs`: the runtime keeps what they write for a while, within bounds, and the agent reads it there.
+//! Configures containers that log to `awslogs`. The container runtime writes their output to size-limited files, which
+//! the agent reads.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -6,14 +7,14 @@ use super::Context;
 use crate::logs::options;
 use crate::runtime::{Launch, label};
 
-/// Files of the runtime's own log of one container, and their size. A reader that is behind by more loses the oldest.
+/// The number and size of a container's rotated log files. A reader that falls further behind loses the oldest lines.
 const FILES: &str = "4";
 const FILE_SIZE: &str = "16m";
-/// Files of a container that would rather wait than lose something: few enough to look at each, and enough that little goes
-/// with the oldest.
+/// The number of log files in blocking mode: few enough to scan them all, and enough that each rotation deletes only a
+/// small part.
 const FILES_WHEN_BLOCKING: u64 = 16;
 
-/// By which an agent that comes later knows what the definition said of the log.
+/// Returns the label that stores a container's `awslogs` options, so that a restarted agent can recover them.
 pub(super) fn label(container: &ecs::ContainerDefinition) -> Option<(&'static str, String)> {
     let text = serde_json::to_string(&options::of(container)?.options);
     Some((label::LOG, text.expect("a map of texts has a JSON form")))
@@ -27,8 +28,8 @@ pub(super) fn add(context: &Context<'_>, spool_bytes: u64, launch: &mut Launch) 
     } else {
         (FILES.to_owned(), FILE_SIZE.to_owned())
     };
-    // Docker adds what its own configuration says of this driver and is not said here: compressed files could not be read, and
-    // a buffer that may overflow would lose lines.
+    // Docker fills in unset options from its own configuration, so set them all: the agent cannot read compressed
+    // files, and a non-blocking buffer could drop lines.
     let options = [("max-file", &*files), ("max-size", &size), ("compress", "false"), ("mode", "blocking")];
     launch.definition.log_configuration = Some(ecs::LogConfiguration {
         log_driver: Some(ecs::LogDriver::JsonFile.into()),

@@ -1,4 +1,4 @@
-//! Links between containers of a task in bridge mode. Modes and ports are the runtime's.
+//! Adds the links between a task's containers in bridge mode. The runtime module handles network modes and ports.
 
 use berth_proto::ecs::v1 as ecs;
 

@@ -1,4 +1,4 @@
-//! CPU, memory, disk and GPUs of a container, its own and its share of what the task has.
+//! Sets a container's CPU, memory, disk and GPUs, from its own definition and from its task's limits.
 
 use berth_proto::ecs::v1 as ecs;
 
@@ -7,14 +7,14 @@ use crate::definition::Definition;
 use crate::definition::resources::gpus;
 use crate::runtime::{Launch, TaskLimits};
 
-/// Docker takes 0 for "the default", which is the weight of a whole core; ECS gives a container that asks for nothing
-/// next to nothing.
+/// The minimum CPU shares, which ECS gives to a container that requests no CPU. Docker would treat 0 as its default,
+/// the weight of a whole core.
 const LEAST_SHARES: i64 = 2;
 const MOST_SHARES: i64 = 262_144;
 /// Soft and hard `nofile` limit on Fargate. Source: ECS API, `Ulimit`.
 const FARGATE_NOFILE: i32 = 65_535;
 
-/// The GPUs of one container: those of its task are dealt out in the order of the containers.
+/// Returns the GPUs of one container. A task's GPUs are assigned to its containers in definition order.
 fn share(
     gpu_ids: &[String],
     containers: &[ecs::ContainerDefinition],
@@ -25,8 +25,8 @@ fn share(
     gpu_ids.iter().skip(before).take(count(container)).cloned().collect()
 }
 
-/// What the containers of a task may use together; none when its definition does not say, or when there is only one: its own
-/// limits say the same then. As with ECS, swap is no part of it.
+/// Returns the limits for all of a task's containers together. Returns `None` if the definition sets none, or if there
+/// is only one container, whose own limits are then equivalent. As in ECS, swap is not included.
 #[must_use]
 pub fn together(definition: &Definition) -> Option<TaskLimits> {
     let limits = TaskLimits {
@@ -38,7 +38,7 @@ pub fn together(definition: &Definition) -> Option<TaskLimits> {
     (is_limited && definition.containers.len() > 1).then_some(limits)
 }
 
-/// What all containers of a task weigh together.
+/// Returns a task's CPU shares: its task-level CPU units, or else the sum of its containers' shares.
 pub(crate) fn shares_of_task(definition: &Definition) -> i64 {
     let of_containers = || definition.containers.iter().map(shares).sum();
     definition.cpu_units.map_or_else(of_containers, i64::from).clamp(LEAST_SHARES, MOST_SHARES)
@@ -48,8 +48,8 @@ fn shares(container: &ecs::ContainerDefinition) -> i64 {
     i64::from(container.cpu()).clamp(LEAST_SHARES, MOST_SHARES)
 }
 
-/// A container may use all that its task may, unless its definition says less: programs look for such a limit, to know how much
-/// there is for them, and the runtime may be unable to limit them together.
+/// Sets a container's resource limits, which default to its task's limits. Applications read these limits to size
+/// themselves, and the runtime may be unable to enforce a task-level limit.
 pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
     let definition = &context.task.desired().definition;
     launch.cpu_shares = shares(context.container);
@@ -64,7 +64,8 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
     }
 }
 
-/// Capped at the agent's own hard limit: in a nested or rootless engine, a container that asks for more does not start.
+/// Returns Fargate's `nofile` limit, capped at the agent's own hard limit. With nested or rootless Docker, a container
+/// that requests more does not start.
 fn fargate_nofile() -> ecs::Ulimit {
     let own = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
     let limit =

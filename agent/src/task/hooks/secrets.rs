@@ -1,5 +1,6 @@
-//! Secrets, environment files and credentials for images: asked of a controller when a container is made, handed to the
-//! runtime, and kept nowhere on a disk. A secret is a variable, or a file when its name is a path.
+//! Fetches secrets, environment files and registry credentials from a controller when a container is created. They are
+//! passed to the container runtime, and the agent never writes them to disk. A secret becomes an environment variable,
+//! or a file if its name is a path.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use crate::controllers::{Client, Controllers, patiently, request};
 use crate::limits::SECRETS_TIMEOUT;
 use crate::runtime::Launch;
 
-/// What every agent can do: it asks its controllers.
+/// The capabilities for secrets. Every agent has them, because the controllers resolve the values.
 pub const CAPABILITIES: [&str; 6] = [
     "ecs.capability.secrets.asm.environment-variables",
     "ecs.capability.secrets.ssm.environment-variables",
@@ -21,7 +22,7 @@ pub const CAPABILITIES: [&str; 6] = [
     "ecs.capability.private-registry-authentication.secretsmanager",
 ];
 
-/// Whether a container refers to anything that its definition does not hold.
+/// Returns whether a container refers to secrets or files that must be fetched from a controller.
 #[must_use]
 pub fn are_needed(container: &ecs::ContainerDefinition) -> bool {
     let log = container.log_configuration.as_ref();
@@ -31,7 +32,7 @@ pub fn are_needed(container: &ecs::ContainerDefinition) -> bool {
         || log.is_some_and(|log| !log.secret_options.is_empty())
 }
 
-/// What a container refers to. The error is ECS's text.
+/// Fetches a container's secrets and environment files from a controller. Errors use ECS's wording.
 pub(crate) async fn fetch(
     controllers: &Controllers,
     question: wire::GetContainerSecretsRequest,
@@ -51,8 +52,8 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Hands the container what goes into its environment; secrets that are to be files, by their paths. What its environment
-/// says itself wins over files of variables, and secrets win over everything.
+/// Adds the fetched values to the launch, and returns the secrets that are files, by path. The container's
+/// `environment` overrides environment files, and secrets override both.
 pub fn add(launch: &mut Launch, found: wire::GetContainerSecretsResponse) -> BTreeMap<String, String> {
     let environment = &mut launch.definition.environment;
     let pair = |(name, value)| ecs::KeyValuePair { name: Some(name), value: Some(value) };

@@ -1,5 +1,4 @@
-//! Volumes: directories of the host, volumes that live as long as their task, those that tasks share, and file systems
-//! of the network.
+//! Sets up a container's volumes: host directories, task-scoped volumes, shared volumes and network file systems.
 
 use berth_model::volume::{Source, task_volume_name};
 use berth_proto::agent::v1::PersistentVolume;
@@ -9,7 +8,8 @@ use super::{Context, Task};
 use crate::file_system::{self, FileSystems};
 use crate::runtime::{Launch, Mount, Volume, label};
 
-/// The volumes that have to exist before a container of the task is created, or why one of them cannot.
+/// Returns the volumes that must exist before the task's containers are created, or an error if one cannot be
+/// configured.
 pub fn of_task(task: &Task, instance_id: &str, known: &FileSystems) -> Result<Vec<Volume>, String> {
     let volumes = &task.desired().definition.message.volumes;
     let made = volumes.iter().filter(|volume| host_path(volume).is_none());
@@ -50,7 +50,7 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
             continue;
         };
         let source = source(context.task, volume);
-        // The engine creates a missing path of `mounts`, and refuses one of `files`.
+        // Docker creates a missing source path for entries of `mounts`, but rejects it for entries of `files`.
         let must_exist =
             host_path(volume).is_some() && persistent(context.task, &source).is_some_and(|it| it.must_exist);
         if must_exist { &mut launch.files } else { &mut launch.mounts }.push(Mount {
@@ -70,7 +70,7 @@ pub(super) fn add(context: &Context<'_>, launch: &mut Launch) {
     }
 }
 
-/// The task's persistent volume with this source.
+/// Returns the task's persistent volume with this mount source.
 fn persistent<'a>(task: &'a Task, source: &str) -> Option<&'a PersistentVolume> {
     task.desired()
         .volumes
@@ -82,12 +82,12 @@ fn host_path(volume: &ecs::Volume) -> Option<&str> {
     volume.host.as_ref()?.source_path.as_deref().filter(|path| !path.is_empty())
 }
 
-/// Whether tasks find it again: a volume of the host rather than of one task.
+/// Returns whether a volume has the `shared` scope, which means that it outlives its task.
 fn is_shared(volume: &ecs::Volume) -> bool {
     volume.docker_volume_configuration.as_ref().is_some_and(|docker| docker.scope() == ecs::Scope::Shared)
 }
 
-/// What is mounted: a path of the host, or the name that the volume has on it.
+/// Returns a volume's mount source: a host path, or the name of its Docker volume.
 fn source(task: &Task, volume: &ecs::Volume) -> String {
     match host_path(volume) {
         Some(path) => path.to_owned(),

@@ -1,4 +1,4 @@
-//! The volume tool, with real files and the real `tar`.
+//! Tests of the volume tool, with real files and the real `tar`.
 
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 

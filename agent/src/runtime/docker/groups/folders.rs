@@ -1,4 +1,4 @@
-//! Control groups as the kernel shows them: folders in trees of its own.
+//! Manages cgroups directly, as directories in the kernel's cgroup file system.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -8,22 +8,22 @@ use super::Version;
 use super::values::{self, Weights};
 use crate::runtime::TaskLimits;
 
-/// The trees of a kernel that has one for each resource.
+/// Returns the root of each cgroup v1 hierarchy.
 pub(super) fn trees(top: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(top).into_iter().flatten().flatten();
-    // Some are there by two names, of which one is a link.
+    // Skip symlinks: some hierarchies have a second name that links to the first.
     entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|entry| entry.path())
         .collect()
 }
 
-/// The groups in a group.
+/// Returns the names of a cgroup's children.
 pub(super) fn names(group: &Path) -> Vec<String> {
     children(group).into_iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
 }
 
-/// Makes a group with these limits; it is no error when it is there.
+/// Creates a cgroup with these limits. It is not an error if the cgroup exists.
 pub(super) fn make(
     top: &Path,
     (version, weights): (Version, Weights),
@@ -45,7 +45,8 @@ pub(super) fn make(
     Ok(())
 }
 
-/// Removes a group from its trees, together with groups that a runtime which was killed left in it. What runs in it, keeps it.
+/// Removes a cgroup from each hierarchy, with any child cgroups that a killed runtime left behind. Fails if it still
+/// contains a process.
 pub(super) fn remove(groups: &[PathBuf]) -> Result<(), String> {
     for group in groups {
         for child in children(group) {
@@ -61,13 +62,14 @@ pub(super) fn remove(groups: &[PathBuf]) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether something runs in a group.
+/// Returns whether a cgroup or any of its descendants contains a process.
 pub(super) fn is_used(group: &Path) -> bool {
     let is_empty = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default().is_empty();
     !is_empty || children(group).iter().any(|child| is_used(child))
 }
 
-/// A group can be limited in what the groups above it hand down.
+/// Creates the cgroup and enables the `cpu` and `memory` controllers in all its ancestors, as cgroup v2 requires for
+/// setting limits.
 fn hand_down(top: &Path, below: &str) -> Result<(), String> {
     let mut above = top.to_owned();
     for name in Path::new(below) {
@@ -86,7 +88,7 @@ fn children(group: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The kernel makes the files: one that is not there is not made, but missing.
+/// Writes to a cgroup file without creating it. The kernel creates these files, so a missing file is an error.
 fn write(file: &Path, content: &str) -> Result<(), String> {
     let opened = fs::OpenOptions::new().write(true).open(file);
     let written = opened.and_then(|mut opened| std::io::Write::write_all(&mut opened, content.as_bytes()));

@@ -1,13 +1,13 @@
-//! Control groups where systemd has them all: a group is a unit, and `systemctl` speaks with whoever owns it.
+//! Manages cgroups as systemd slice units, through `systemctl`, on hosts where systemd owns the cgroups.
 
 use crate::program::run;
 
-/// What the names of such units end with.
+/// The suffix of a slice unit's name.
 pub(super) const SUFFIX: &str = ".slice";
-/// The slice above all others, whose name is in no other's.
+/// The root slice. Unlike other parents, its name is not a prefix of its children's names.
 const ROOT: &str = "-.slice";
 
-/// The slice of this name within another: systemd reads from the name where it belongs.
+/// Returns the unit name of a child slice. systemd derives a slice's parent from its name.
 pub(super) fn child(parent: &str, name: &str) -> String {
     if parent == ROOT {
         return format!("{name}{SUFFIX}");
@@ -15,7 +15,7 @@ pub(super) fn child(parent: &str, name: &str) -> String {
     format!("{}-{name}{SUFFIX}", parent.trim_end_matches(SUFFIX))
 }
 
-/// Where the folder of a slice is, below the top of a tree.
+/// Returns a slice's directory, relative to the root of a cgroup hierarchy.
 pub(super) fn path(slice: &str) -> String {
     if slice == ROOT {
         return String::new();
@@ -25,8 +25,8 @@ pub(super) fn path(slice: &str) -> String {
     ends.map(|end| format!("{}{SUFFIX}", &name[..end])).collect::<Vec<_>>().join("/")
 }
 
-/// Makes a slice with these properties; it is no error when it is there. First it is there, and then it is limited: one that
-/// was left half made is found by its folder.
+/// Creates a slice with these properties. It is not an error if the slice exists. The slice is started before its
+/// limits are set, so that a partly created slice can be found by its directory.
 pub(super) async fn make(slice: &str, properties: &[String]) -> Result<(), String> {
     systemctl(&["start", slice]).await?;
     let properties = properties.iter().map(String::as_str);
@@ -34,9 +34,9 @@ pub(super) async fn make(slice: &str, properties: &[String]) -> Result<(), Strin
     systemctl(&set).await
 }
 
-/// Takes a slice away, with whatever is in it. Its folder goes last.
+/// Removes a slice and stops everything in it. Its directory is removed last.
 pub(super) async fn remove(slice: &str) -> Result<(), String> {
-    // Everything else that systemd knows would be read again as well, for nothing.
+    // Without `--no-reload`, systemd would needlessly reload all other units.
     systemctl(&["revert", "--no-reload", slice]).await?;
     systemctl(&["stop", slice]).await
 }

@@ -1,26 +1,26 @@
-//! Limits as the kernel and systemd are told them.
+//! Converts task limits into cgroup file contents and systemd unit properties.
 
 use super::Version;
 use crate::runtime::TaskLimits;
 use crate::runtime::docker::container::{CPU_PERIOD_US, cpu_quota};
 
 const BYTES_PER_MIB: u64 = 1 << 20;
-/// What weights can be, and what shares can. Source: the kernel's documentation of either version.
+/// The valid ranges of CPU weights (cgroup v2) and CPU shares (cgroup v1). Source: the kernel's cgroup documentation.
 const WEIGHTS: (i64, i64) = (1, 10_000);
 const SHARES: (i64, i64) = (2, 262_144);
 
-/// How the engine's runtime makes weights of shares. Newer ones give the default of both the same place, so that a container
-/// without shares and one with 1,024 are equal.
+/// The formula with which runc converts CPU shares to a cgroup v2 weight. Newer versions map the default shares to the
+/// default weight, so a container with 1,024 shares equals one that sets no shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Weights {
     Straight,
     Curved,
 }
 
-/// The first runc whose weights are curved. Source: its changelog.
+/// The first runc version with the non-linear conversion of shares to weights. Source: runc's changelog.
 const CURVED_SINCE: [u32; 3] = [1, 3, 2];
 
-/// The files that say so in a group: the tree's name where each resource has its own, the file's, and its content.
+/// Returns the cgroup files that set these limits, as (cgroup v1 hierarchy, file name, content).
 pub(super) fn files(
     (version, weights): (Version, Weights),
     limits: TaskLimits,
@@ -30,7 +30,7 @@ pub(super) fn files(
     let mut files = Vec::new();
     match version {
         Version::One => {
-            // Older kernels do not count what is in groups within a group otherwise.
+            // Without this, older kernels do not count the memory of child cgroups.
             files.push(("memory", "memory.use_hierarchy", "1".to_owned()));
             files.extend(memory.map(|bytes| ("memory", "memory.limit_in_bytes", bytes)));
             files.push(("cpu", "cpu.shares", limits.cpu_shares.to_string()));
@@ -46,10 +46,11 @@ pub(super) fn files(
     files
 }
 
-/// The same as properties of a unit.
+/// Returns the systemd unit properties that set these limits.
 pub(super) fn properties((version, weights): (Version, Weights), limits: TaskLimits) -> Vec<String> {
     let memory = limits.memory_mib.map(|mib| format!("MemoryMax={mib}M"));
-    // Tenths of a percent are the finest that all versions of systemd read; never less than what a single container may use.
+    // A tenth of a percent is the finest unit that all systemd versions accept. Round up, so that the task's quota is
+    // never below a single container's.
     let quota = limits.cpu_units.map(|units| {
         let thousandths = (u64::from(units) * 1_000).div_ceil(1_024);
         format!("CPUQuota={}.{}%", thousandths / 10, thousandths % 10)
@@ -64,7 +65,7 @@ pub(super) fn properties((version, weights): (Version, Weights), limits: TaskLim
 // === impl Weights ===
 
 impl Weights {
-    /// Those of the runc that an engine tells of, such as `v1.1.12-0-g51d5e946`.
+    /// Returns the formula of the runc version that Docker reports, such as `v1.1.12-0-g51d5e946`.
     pub(super) fn of_runc(version: &str) -> Self {
         let numbers = version.trim_start_matches('v').split(|letter: char| !letter.is_ascii_digit());
         let numbers: Vec<u32> =
@@ -72,7 +73,7 @@ impl Weights {
         if numbers.as_slice() >= CURVED_SINCE.as_slice() { Self::Curved } else { Self::Straight }
     }
 
-    /// Shares as a weight, by the formula that runc has for those of containers.
+    /// Converts CPU shares to a weight with the formula that runc uses for containers.
     fn of(self, shares: i64) -> i64 {
         match self {
             Self::Straight => {
@@ -85,7 +86,8 @@ impl Weights {
     }
 }
 
-/// A curve through the least, the most and the default.
+/// Converts CPU shares to a weight along a curve that maps the minimum, default and maximum shares to the minimum,
+/// default and maximum weight.
 #[allow(clippy::cast_possible_truncation, clippy::cast_precision_loss, reason = "between 1 and 10,000")]
 fn curved(shares: i64) -> i64 {
     let log = (shares as f64).log2();

@@ -1,4 +1,4 @@
-//! Which ranges are chosen.
+//! Tests of host port range allocation.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! Images of the built-in registry: the same pull behaviours, with a controller's authorisation for every use.
+//! Pulls images from the built-in registry. The usual pull behaviours apply, and a controller authorises every use.
 //!
-//! A denial also applies to a cached image. Any other failure falls back to the cached one, as for other registries.
+//! A denial also applies to a cached image. Any other failure falls back to the cached image, as for other registries.
 
 use std::sync::Arc;
 
@@ -16,13 +16,14 @@ use crate::runtime::{Error, Image, image_name};
 // === impl Images ===
 
 impl Images {
-    /// Connects it to the built-in registry.
+    /// Sets the client for pulls from the built-in registry.
     pub fn pull_builtin_with(&self, registry: Registry) {
-        // Only the first call counts, and there is one.
+        // `set` fails only on a second call, and this is called once.
         let _ = self.registry.set(registry);
     }
 
-    /// Like [`Self::ensure_by`]. Afterwards the host has the image under [`image_name::local`].
+    /// Like [`Self::ensure_by`], for an image of the built-in registry. Afterwards the host has the image under
+    /// [`image_name::local`].
     pub async fn ensure_builtin(
         self: &Arc<Self>,
         policy: DockerPullPolicy,
@@ -115,7 +116,7 @@ mod tests {
     use crate::ledger::{Ledger, memory};
     use crate::runtime::sim::{self, Sim};
 
-    /// Without any controller. The simulated runtime has every image.
+    /// Ensures a built-in image while no controller is reachable. The simulated runtime has every image cached.
     async fn ensure(behavior: PullBehavior, reference: &str) -> Result<String, String> {
         let (clock, entropy) = (Clock::simulated(0), Entropy::seeded(1));
         let runtime = Arc::new(Sim::new(sim::Options::default(), clock.clone(), entropy.clone()));
